@@ -7,7 +7,7 @@
 //!
 //! A *lease* is a peer's promise, valid `PEER_LEASE_MS`, that it holds no newer version for us except keys that it has
 //! announced as missing here, and that it will not act in our place. While we hold leases from all live peers, our copy is the newest,
-//! but for those keys.
+//! but for those keys. A lease does not cover uncommitted replicas (`commit`), which matter once their coordinator is lost.
 //!
 //! Lives here: the leases of others, the keys that they hold for us, and when we granted ours. Not here: who is live (`links`), when a lease
 //! is granted (`inbound`).
@@ -59,6 +59,8 @@ pub struct Leases {
     granted_at: Vec<Monotonic>,
     /// Up to when a node that is not in the ring any more may hold a lease of ours, and answer alone.
     removed_until: Monotonic,
+    /// Up to when a valid lease may not cover the uncommitted replicas of a node that was given up, or has restarted.
+    uncommitted_until: Monotonic,
 }
 
 impl Leases {
@@ -75,6 +77,7 @@ impl Leases {
             missing_max,
             granted_at: vec![Monotonic::LONG_AGO; nodes],
             removed_until: Monotonic::LONG_AGO,
+            uncommitted_until: Monotonic::LONG_AGO,
         }
     }
 
@@ -169,6 +172,17 @@ impl Leases {
     pub(super) fn on_link_lost(&mut self, link: LinkId, links: &Links, at: Monotonic) {
         self.end(link);
         self.recompute(links, at);
+    }
+
+    /// The last writes of a lost node may have reached only some owners, and their leases cover those only once they are hints.
+    pub(super) fn on_coordinator_lost(&mut self, at: Monotonic) {
+        self.uncommitted_until = at + limits::PEER_UNCOMMITTED_MS_MAX + limits::PEER_PING_MS + limits::PEER_LEASE_MS;
+    }
+
+    /// Whether a peer that has granted a lease may still hold an uncommitted replica of a lost node.
+    #[inline]
+    pub(super) fn may_omit_uncommitted(&self, at: Monotonic) -> bool {
+        at < self.uncommitted_until
     }
 
     /// Another node may hold something newer, though nothing is known of it.

@@ -248,6 +248,9 @@ pub enum Mistake {
     /// A full owner takes no overdraft for the replicas that it has missed.
     #[cfg(feature = "planted_faults")]
     ReplayWithoutOverdraft,
+    /// A core trusts the lease of an owner that may hold uncommitted replicas of a lost coordinator.
+    #[cfg(feature = "planted_faults")]
+    UncommittedUnread,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -311,6 +311,7 @@ impl Turn<'_> {
         let was_up = down(&mut self.cluster.links, link, self.at);
         if !was_given_up && self.cluster.links.is_given_up(link) {
             self.pass_unheard_versions();
+            self.on_coordinator_lost();
         }
         self.cluster.links.note_trouble(node, why);
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
@@ -663,6 +664,14 @@ impl Turn<'_> {
             invalidation::on_restart(self, node);
             self.cluster.leases.forget_grant(node);
             self.cluster.progress.on_lost_memory(self.at);
+            self.on_coordinator_lost();
+        }
+    }
+
+    /// A node is given up, or has restarted.
+    fn on_coordinator_lost(&mut self) {
+        if !planted!(self.cluster.options, UncommittedUnread) {
+            self.cluster.leases.on_coordinator_lost(self.at);
         }
     }
 

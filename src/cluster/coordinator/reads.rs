@@ -4,6 +4,7 @@
 //!   owner, all leases, key not announced as missing, item here or nothing ever lost   -->  no peer
 //!   owner, otherwise   -->  one other owner; unless its response is authoritative, all peers that may have a newer version
 //!   not an owner       -->  all reachable peers
+//!   just after taking over from a lost coordinator   -->  also all present and next owners, whatever their leases say
 //! ```
 //!
 //! Lives here: these rules, and read repair. Not here: the states of the request (`coordinator`), the fetch itself
@@ -102,7 +103,8 @@ pub(super) fn choose_peers(
     let is_repeated = turn.op(op)?.repeated_since.is_some();
     let lacks = (is_repeated || command.verb.needs_present()) && !has_lost_nothing(turn);
     let lacks = lacks && with_plain_key(command, |key| !turn.engine.contains(key, turn.now));
-    if i_own && !lacks && turn.cluster.leases.has_all(at) && !turn.is_missing(hash) {
+    let has_taken_over = has_just_taken_over(turn, hash);
+    if i_own && !lacks && !has_taken_over && turn.cluster.leases.has_all(at) && !turn.is_missing(hash) {
         turn.op(op)?.known_until = turn.cluster.leases.all_until();
         return Some(ArrayVec::new());
     }
@@ -119,7 +121,8 @@ pub(super) fn choose_peers(
                 return None;
             }
             Reach::There(link) => {
-                let may_be_stale = leases.may_be_stale(link, hash, at);
+                let may_have_uncommitted = has_taken_over && (owners.contains(&node) || view.is_pending(node, bucket));
+                let may_be_stale = may_have_uncommitted || leases.may_be_stale(link, hash, at);
                 if may_be_stale || !i_own || (lacks && owners.contains(&node)) {
                     links.push((node, link));
                 } else {
@@ -133,6 +136,7 @@ pub(super) fn choose_peers(
     let mut others = owners.iter().filter(|&&owner| owner != me);
     if before == ReadScope::Nobody
         && i_own
+        && !has_taken_over
         && links.len() > 1
         && let Some((owner, link)) = others.find_map(|&owner| Some((owner, table.reach(owner, hash, buckets, at).link()?)))
     {
@@ -141,6 +145,13 @@ pub(super) fn choose_peers(
         links.push((owner, link));
     }
     Some(links)
+}
+
+/// Whether this core coordinates a hash in place of a node whose last writes may have reached only other owners. Overwriting one key of
+/// such a write would undo half of a move between two keys, and lose its element.
+#[inline]
+fn has_just_taken_over(turn: &mut Turn<'_>, hash: u64) -> bool {
+    turn.cluster.leases.may_omit_uncommitted(turn.at) && turn.owners(turn.bucket_of(hash)).first() != Some(&turn.me())
 }
 
 /// Read repair: sends the local replica to the owners that were read and had an older version. Not needed if the command has just
@@ -167,10 +178,12 @@ pub(in crate::cluster) fn repair(turn: &mut Turn<'_>, id: OperationId, command: 
     }
 }
 
-/// Returns the flag that marks this node's response as authoritative, if its version of the key is the newest in the ring.
+/// Returns the flag that marks this node's response as authoritative, if its version of the key is the newest in the ring. A
+/// restarted coordinator relies on it, so it must cover that node's uncommitted replicas too.
 pub(in crate::cluster) fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> FoundFlags {
     let me = turn.me();
     let authoritative = turn.cluster.leases.all_peers_up(turn.at)
+        && !turn.cluster.leases.may_omit_uncommitted(turn.at)
         && !turn.is_missing(key.hash)
         && turn.owns(me, key.hash)
         && (has_lost_nothing(turn) || turn.engine.header_of(key, turn.now).is_some());

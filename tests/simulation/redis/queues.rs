@@ -199,7 +199,12 @@ impl Run {
 
     /// The numbers in the answer to a read, once the clients have stopped.
     fn read(&mut self, command: &str) -> Result<Vec<usize>, String> {
-        self.send(0, 0, command);
+        self.ask(0, command)
+    }
+
+    /// The same for any command at any node.
+    fn ask(&mut self, node: usize, command: &str) -> Result<Vec<usize>, String> {
+        self.send(0, node, command);
         let end = self.world.now + 10_000;
         while self.world.step(end) {
             self.world.due.clear();
@@ -312,6 +317,51 @@ fn an_addition_that_is_not_undone_is_caught() {
 #[test]
 fn a_group_whose_second_key_is_not_copied_is_caught() {
     law_sees("whole", 11, (Some(Mistake::SecondKeyForgotten), None));
+}
+
+/// Symptom: an acknowledged element was in neither list (seed 10150771). Cause: the coordinator died when its move had reached only the third
+/// owner. The next one trusted the third one's lease, and overwrote the target list; the shorter source list came as a hint later.
+/// Cure: the other owners are read until their uncommitted replicas have become hints.
+#[test]
+fn the_next_coordinator_builds_on_a_move_that_only_the_third_owner_has() {
+    let tell = |mistake, restarts, after_ms| {
+        let world = World::of_builds(Plan { handoff_rate: 50, ..plan_of(vec![1; 3], 3, mistake) }, Vec::new(), 1);
+        let mut run = Run { world, prefix: "{300}".into(), is_stopped: true, ..Run::new(1, (None, None), Vec::new()) };
+        let [first, second, _] = run.world.owners_of(&run.prefix)[..] else { panic!("three owners") };
+        // They make a refill slow.
+        let ballast: Vec<String> = (0..100).map(|number| format!("ballast{number}")).collect();
+        ballast.iter().for_each(|key| _ = run.ask(first, &format!("set {key} x")).unwrap());
+        run.ask(first, "rpush @jobs 1 2").unwrap();
+        run.ask(first, "rpush @taken 0").unwrap();
+        // Only a coordinator asks for leases.
+        let keys = [first, second].map(|node| ballast.iter().find(|key| run.world.owners_of(key)[0] == node).unwrap());
+        let read_for = |run: &mut Run, ms: u64| {
+            let end = run.world.now + ms;
+            while run.world.now < end {
+                run.advance(50);
+                keys.iter().for_each(|key| _ = run.ask(second, &format!("get {key}")));
+            }
+        };
+        read_for(&mut run, 1000);
+        run.world.delay_all(Way::Questions((first, 0), second), 60_000);
+        run.send(1, first, "lmove @jobs @taken left right");
+        run.advance(20);
+        run.world.crash(first);
+        if restarts {
+            run.advance(10);
+            run.world.restart(first);
+        }
+        read_for(&mut run, after_ms);
+        run.ask(second, "rpush @taken 3").unwrap();
+        run.advance(5000);
+        ["lrange @taken 0 -1", "lrange @jobs 0 -1"].map(|command| run.ask(second, command).unwrap()).concat()
+    };
+    for restarts in [false, true] {
+        for after_ms in (100..2000).step_by(200) {
+            assert_eq!(tell(None, restarts, after_ms), [0, 1, 3, 2], "restarts: {restarts}, after {after_ms} ms");
+        }
+        assert_eq!(tell(Some(Mistake::UncommittedUnread), restarts, 500), [0, 3, 2], "restarts: {restarts}");
+    }
 }
 
 /// Symptom: a node that had stood still answered with old values of keys that share a tag, and a move wrote an old list over the new one. Cause:
