@@ -30,4 +30,6 @@ pub enum Mistake {
     RefusalUnlogged,
     /// An origin takes an answer of a former leader behind one of its successor.
     LateAnswerTaken,
+    /// A leader removes a voter that its member table lacks, though other hosts have another table.
+    OldTableTrusted,
 }

@@ -13,6 +13,7 @@ use raft::eraftpb::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
 use super::codec::is_normal;
 use super::group::{Group, Lineage};
 use super::host::Host;
+use crate::ordered::Mistake;
 use crate::ordered::places::Node;
 
 /// Founds a group if this node is its first host, all nodes have the same placement, and no node has heard of the group.
@@ -111,6 +112,8 @@ fn add(group: &mut Group, budget: &mut Budget, host: &Host) -> bool {
         } else if group.keeps_up(voter, host) {
             // With a dead voter left in, the quorum would depend on the new voter, which may have just died too.
             match gone_voter(group, host) {
+                // By an old member table, a voter that has just joined seems gone.
+                Some(_) if !hosts_agree(group, host) && !host.has(Mistake::OldTableTrusted) => {}
                 Some(gone) => group.change(RemoveNode, gone),
                 None => group.change(AddNode, voter),
             }
@@ -126,6 +129,12 @@ fn gone_voter(group: &Group, host: &Host) -> Option<u64> {
     let everyone: Vec<Node> = host.places.everyone.iter().copied().collect();
     let is_gone = |voter: &u64| *voter != host.options.voter && is_none_of(*voter, &everyone, host);
     group.members.voters.iter().copied().filter(is_gone).filter(|voter| leaves_majority(group, *voter, host)).min()
+}
+
+/// Whether all hosts of a group that respond have this node's placement. One of them has admitted any newer voter.
+fn hosts_agree(group: &Group, host: &Host) -> bool {
+    let mut beacons = host.places.hosts(group.number).iter().filter_map(|node| host.peers.beacon(*node, host.at));
+    beacons.all(|beacon| beacon.places == host.places.digest)
 }
 
 /// Whether a majority of the other voters is alive.

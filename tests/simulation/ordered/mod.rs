@@ -124,7 +124,8 @@ fn run(plan: Plan) -> Vec<String> {
 /// |---|---|---|
 /// | 1002 | two copies had other members at one index | two foundings of one node within a second had one lineage |
 /// | 1127 | no majority in a ring that shrank to two | a living voter went before one that had just died and was removed |
-const FAILED_ONCE: &[u64] = &[1002, 1127];
+/// | 10150944 | no majority after one death in a ring of four | a leader with an old table removed a voter that had just joined |
+const FAILED_ONCE: &[u64] = &[1002, 1127, 10_150_944];
 
 #[test]
 fn all_laws_hold_under_faults() {

@@ -3,7 +3,7 @@
 //! Lives here: these. Not here: faults from a seed (`scenes`), bytes (`formats`).
 
 use pbcache::key::Key;
-use pbcache::ordered::{Places, TICK_MS};
+use pbcache::ordered::{Mistake, Places, TICK_MS};
 use support::linearizable::{self, Call, Item, Op, Verdict};
 
 use super::clients::{Ask, Rush, Told};
@@ -163,6 +163,32 @@ fn a_voter_and_its_successor_die_at_once() {
     world.hosts[leader].table_at = 0;
     world.run(2000);
     assert_eq!(ask(&mut world, (leader, group), Ask::Increment, 1), number(2));
+}
+
+/// Symptom: a group of three lost its majority by the death of its leader. Cause: by its old member table, that leader had taken a voter
+/// that had just joined for gone, and removed it. Cure: such a removal waits until the group's hosts have the same table.
+#[test]
+fn a_leader_with_an_old_table_keeps_a_voter_that_has_just_joined() {
+    let tell = |mistake| {
+        let mut world = founded(Plan { groups: 4, latency_ms: 1, mistake, ..small_plan(0) });
+        let (old_places, newcomer) = (world.places.clone(), world.hosts[3].node);
+        world.change_table(3, Standing::Member);
+        laws::come_to_rest(&mut world);
+        world.run(3000);
+        let group = (0..4).find(|group| world.places.voters(*group)[1..].contains(&newcomer)).unwrap();
+        let leader = world.leader(group).unwrap();
+        let voters_count = |world: &World| world.status(leader).groups[usize::from(group)].copy.as_ref().unwrap().voters.len();
+        world.clients.expect_calm(0);
+        world.hosts[leader].keyspace.as_mut().unwrap().set_places(old_places);
+        let end = world.now + 3000;
+        while world.now < end && voters_count(&world) > 2 {
+            world.run(1);
+        }
+        world.run(2);
+        world.crash(leader, NEVER);
+        ask(&mut world, (3, group), Ask::Increment, 1)
+    };
+    assert_eq!([tell(None), tell(Some(Mistake::OldTableTrusted))], [number(1), Told::Refused]);
 }
 
 #[test]
