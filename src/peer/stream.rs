@@ -244,14 +244,10 @@ impl Large {
     /// Takes the memory for a frame beyond the limit. `None` for a new write, and if the overdraft is used up.
     #[cold]
     fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited) -> Option<Self> {
-        let (bytes, limit_bytes) = (awaited.bytes + arena.segment_bytes(), arena.limit_bytes());
+        let bytes = awaited.bytes + arena.segment_bytes();
         let may_overdraw = match awaited.may_drop {
-            true => {
-                head.kind != Kind::Execute
-                    && head.is_replayed()
-                    && arena.used_bytes() + bytes <= limit_bytes + limit_bytes / limits::REPLAY_OVERDRAFT_PART
-            }
-            false => arena.excess_bytes() < limit_bytes / limits::RESPONSE_OVERDRAFT_PART,
+            true => head.is_replayed() && arena.fits_overdraft(bytes, arena.replay_overdraft_bytes()),
+            false => arena.excess_bytes() < arena.limit_bytes() / limits::RESPONSE_OVERDRAFT_PART,
         };
         if !may_overdraw {
             return None;

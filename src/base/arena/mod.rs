@@ -381,6 +381,16 @@ impl Arena {
         self.used_bytes().saturating_sub(self.limit_bytes())
     }
 
+    /// By how many bytes an owner may exceed the limit for replicas that it has missed.
+    pub(crate) fn replay_overdraft_bytes(&self) -> usize {
+        self.limit_bytes() / limits::REPLAY_OVERDRAFT_PART
+    }
+
+    /// Whether `bytes` more would exceed the limit by no more than `overdraft_bytes`.
+    pub(crate) fn fits_overdraft(&self, bytes: usize, overdraft_bytes: usize) -> bool {
+        self.used_bytes() + bytes <= self.limit_bytes() + overdraft_bytes
+    }
+
     /// The limit, and the credit of writes that may not fail.
     fn allowed_bytes(&self) -> usize {
         self.limit_bytes() + self.credit_bytes.load(Ordering::Relaxed)

@@ -452,7 +452,7 @@ impl Engine {
             false => 0,
             // A delete must get through where nothing else does, because it frees memory.
             true if replica.tombstone => self.overdraft_bytes_max(),
-            true => self.arena.limit_bytes() / limits::REPLAY_OVERDRAFT_PART,
+            true => self.arena.replay_overdraft_bytes(),
         };
     }
 
@@ -475,7 +475,7 @@ impl Engine {
         // With a flash tier, the replica waits for a spill instead.
         overdraft_bytes > 0
             && (refusal == FULL || !self.has_flash())
-            && arena.used_bytes() + self.bytes_of(demand) <= arena.limit_bytes() + overdraft_bytes
+            && arena.fits_overdraft(self.bytes_of(demand), overdraft_bytes)
             && (!self.keeps || arena.kept_bytes() + kept_bytes <= arena.kept_bytes_max() + overdraft_bytes)
     }
 }

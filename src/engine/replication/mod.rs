@@ -553,11 +553,8 @@ impl Engine {
         let mut write = Write::new(key, hash, None, Source::New(Value::EMPTY));
         (write.tombstone, write.expiry) = (true, self.tombstone_expiry(now));
         // In a full store, a fence would also refuse the hints that wait for the memory which this delete frees.
-        let may_overdraw =
-            |engine: &Self| engine.options.eviction_disabled && engine.arena.excess_bytes() < engine.overdraft_bytes_max();
-        if self.put_absent(&write, now).is_err()
-            && !(may_overdraw(self) && self.overdraw(|engine| engine.put_absent(&write, now)).is_ok())
-        {
+        let put = if self.options.eviction_disabled { self.put_overdrawing(&write, now) } else { self.put_absent(&write, now) };
+        if put.is_err() {
             // No memory for a tombstone: the fence also refuses the item's replicas, and some others.
             let (version, partition) = (self.next_version(now), self.partition_of(&Key::new(key)));
             self.raise_partition_fence(partition, version);

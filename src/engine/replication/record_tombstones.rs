@@ -286,9 +286,14 @@ impl Engine {
         let expiry = self.tombstone(*key, version, now).expiry;
         let mut write = Write::new(key.bytes, self.index.hash(key), None, Source::New(Value::EMPTY));
         (write.tombstone, write.expiry, write.version) = (true, expiry, Some(version));
-        match self.put_absent(&write, now) {
+        self.put_overdrawing(&write, now)
+    }
+
+    /// Writes an absent key, with an overdraft if nothing else helps.
+    pub(in crate::engine) fn put_overdrawing(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Version, Refusal> {
+        match self.put_absent(write, now) {
             Err(_) if self.arena.excess_bytes() < self.overdraft_bytes_max() => {
-                self.overdraw(|engine| engine.put_absent(&write, now))
+                self.overdraw(|engine| engine.put_absent(write, now))
             }
             result => result,
         }

@@ -350,7 +350,8 @@ impl Head {
 
     /// Whether the copy in this frame is a hint or a part of a transfer, and no new write.
     pub(crate) fn is_replayed(&self) -> bool {
-        self.hops == HOPS_REPLAYED
+        // A command counts its real hops.
+        self.hops == HOPS_REPLAYED && self.kind != Kind::Execute
     }
 
     /// Bytes of the whole frame.
