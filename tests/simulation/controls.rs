@@ -121,12 +121,12 @@ fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
 
 #[test]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
-    law_sees_with_direct_links("written-there", 1616, Mistake::ReadsRepeated);
+    law_sees_with_direct_links("written-there", 1818, Mistake::ReadsRepeated);
 }
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees_with_direct_links("connection-order", 1160, Mistake::RefusalForgotten);
+    law_sees_with_direct_links("connection-order", 1666, Mistake::RefusalForgotten);
 }
 
 #[test]

@@ -43,5 +43,8 @@ fn a_run_with_changes_of_the_ring_is_the_same_without_plain_requests() {
 #[test]
 fn a_wrong_plain_set_makes_a_run_differ() {
     let three_copies = |plan: &mut Plan| (plan.redundancy, plan.ack) = (3, Ack::Live);
-    assert_eq!(differing(vec![4], Some(Mistake::SecondCopyUnawaited), three_copies), [4]);
+    let differs = |seed| !differing(vec![seed], Some(Mistake::SecondCopyUnawaited), three_copies).is_empty();
+    // The mistake miscounts responses, so a run may also end in a panic, which shows nothing about the comparison.
+    let seed = seeds::first_that_breaks("same-run", 5, |seed| std::panic::catch_unwind(|| differs(seed)).unwrap_or(false));
+    assert_eq!(differing(vec![seed], None, three_copies), [0; 0]);
 }
