@@ -102,6 +102,20 @@ fn what_was_appended_is_there_once() {
     breaks("linear", &format!("{both} c2.1 2..9 append k +c -> STORED\n c2.2 10..11 get k -> VALUE a+b"));
 }
 
+/// Symptom: on a busy machine, a key that was emptied three times during one flush broke `linear`. Cause: the judge knew the fences of the
+/// two rounds, but not those of the asked node's cores. Cure: `FENCES_MAX`.
+#[test]
+fn a_flush_empties_a_key_once_for_each_fence_and_only_before_its_reply() {
+    let emptied = |times: u32, reply_ms: u32| {
+        let set_and_miss =
+            |time| format!("c1.{time}1 {time}1..{time}2 set k v{time} -> STORED\n c3.{time}3 {time}3..{time}4 get k -> MISS\n");
+        format!("c2.1 1..{reply_ms} flush_all -> OK\n{}", (1..=times).map(set_and_miss).collect::<String>())
+    };
+    passes(&emptied(4, 99));
+    breaks("linear", &emptied(5, 99));
+    breaks("lost", &emptied(3, 30));
+}
+
 #[test]
 fn what_is_gone_stays_away() {
     let gone = "c1.1 0..1 set k a -> STORED\n c1.2 2..3 get k -> VALUE a\n c2.1 4..5 delete k -> DELETED\n";

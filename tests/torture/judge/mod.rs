@@ -20,6 +20,9 @@ use search::Verdict;
 
 /// How long after a fault the nodes may still be finding out about it.
 const AFTERMATH_US: Micros = 2_000_000;
+/// A flush can raise a core's fence this often before its reply: once for each core of the asked node, which has at most two here, and
+/// once in each of its two rounds (`src/cluster/flush.rs`). Each fence may remove a write that followed the one before.
+const FENCES_MAX: usize = 4;
 
 /// What an episode leaves to be judged.
 #[derive(Default)]
@@ -124,9 +127,10 @@ fn by_key(calls: &[Call]) -> BTreeMap<String, Vec<Call>> {
     let flushes: Vec<&Call> = calls.iter().filter(|call| call.ask == Ask::Flush).collect();
     for history in keys.values_mut() {
         for flush in &flushes {
-            // Two fences: what is written between them may be gone as well as what was there before.
+            // The further fences are calls that may or may not take effect, within the same two times.
             let again = Call { answer: Err("again".into()), ..(*flush).clone() };
-            history.extend([(*flush).clone(), again]);
+            history.push((*flush).clone());
+            history.extend(std::iter::repeat_n(again, FENCES_MAX - 1));
         }
         history.sort_by_key(|call| (call.invoked, call.connection, call.number));
     }
