@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   producer --RPUSH--> jobs --BLMOVE, two workers--> done          once with keys of any owners, once with a common tag
-//!   a client waits in BLPOP and goes away; then an element is pushed, and must stay
+//!   a client waits in BLPOP and goes away; then an element is pushed, and must stay unless that client's node dies
 //!   LRANGE of 1.2 MB between two short commands in one pipeline
 //! ```
 //!
@@ -20,6 +20,7 @@ use support::random::Random;
 
 use super::about_ring;
 use crate::clients::{PATIENCE_US, Stage};
+use crate::history::ms;
 use crate::judge::Violation;
 
 /// One round of a client.
@@ -83,7 +84,9 @@ impl Jobs {
 
     fn vanish(&self, stage: &Stage, random: &mut Random) -> Option<()> {
         let key = format!("left:{}", self.serial.fetch_add(1, Ordering::Relaxed));
-        let mut waiter = Visit::any(stage, random)?;
+        let node = random.below(stage.addresses.len() as u64) as usize;
+        let (kills_before, begun) = (stage.kills[node].load(Ordering::SeqCst), stage.now());
+        let mut waiter = Visit::at(stage, node)?;
         waiter.send(&format!("BLPOP {key} 0"))?;
         sleep(Duration::from_millis(30));
         waiter.stream.get_ref().shutdown(Shutdown::Write).ok()?;
@@ -95,7 +98,13 @@ impl Jobs {
         sleep(Duration::from_millis(60));
         // A pop that was under way when its client left is undone, which takes a moment.
         let is_there = visit.ask(&format!("BLPOP {key} 6"))? == [&key, "job"];
-        self.check("vanished", is_there, format!("{key} went to a client that had left"));
+        // Only the waiter's node can undo its pop, and that pop may reach the key's coordinator after the node's death.
+        let has_died = stage.kills[node].load(Ordering::SeqCst) > kills_before;
+        self.check(
+            "vanished",
+            is_there || has_died,
+            format!("{key} went to a client that came to n{node} at {}, and left", ms(begun)),
+        );
         Some(())
     }
 
