@@ -251,6 +251,9 @@ pub enum Mistake {
     /// A core trusts the lease of an owner that may hold uncommitted replicas of a lost coordinator.
     #[cfg(feature = "planted_faults")]
     UncommittedUnread,
+    /// A write that a flush has removed is executed again, though a later write of its key counts as earlier than that flush.
+    #[cfg(feature = "planted_faults")]
+    FlushedWriteRepeated,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -329,7 +329,7 @@ fn lost_to(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, other: Version) 
 /// Finishes a write once all its replicas are answered. After a conflict the command is executed again, unless others may have
 /// read and overwritten its write: it would then reappear after theirs, or apply twice.
 fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
-    let (was_seen, fence) = (turn.cluster.operations.was_seen(id), turn.engine.fence());
+    let was_seen = turn.cluster.operations.was_seen(id);
     let Some(op) = turn.op(id).filter(|op| op.state() == OpState::Writing { waiting: 0 }) else { return };
     let write = op.write_state();
     let Some(conflict) = write.conflict.take() else {
@@ -340,15 +340,13 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
         };
     };
     turn.cluster.figures.conflicts += 1;
-    let Some(op) = turn.op(id) else { return };
-    if was_seen {
-        let write = op.write_state();
-        // A flush that began meanwhile has removed the write everywhere, so the write counts as earlier.
-        return match write.was_current && write.version < fence {
-            true => reply::finish(turn, id),
-            false => reply::fail(turn, id, Error::Interrupted),
-        };
+    if precedes_flush(turn, id, was_seen) {
+        return reply::finish(turn, id);
     }
+    if was_seen {
+        return reply::fail(turn, id, Error::Interrupted);
+    }
+    let Some(op) = turn.op(id) else { return };
     op.conflicts += 1;
     op.may_be_executed = true;
     match conflict {
@@ -358,6 +356,16 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
             refetch(turn, id, node);
         }
     }
+}
+
+/// Whether a write that has lost a conflict counts as earlier than a flush that began meanwhile, and has removed it everywhere.
+/// A later write of its key may yet count so; executed again, this one would then follow that write.
+#[cold]
+fn precedes_flush(turn: &mut Turn<'_>, id: OperationId, was_seen: bool) -> bool {
+    let fence = turn.engine.fence();
+    let Some(write) = turn.op(id).map(|op| op.write_state()).filter(|write| write.version < fence) else { return false };
+    (was_seen && write.was_current)
+        || (!planted!(turn.cluster.options, FlushedWriteRepeated) && turn.cluster.operations.has_successor_below(id, fence))
 }
 
 /// Ends a write whose replica a full node has rejected. Unless another node stands in, the client gets the error of a full node:

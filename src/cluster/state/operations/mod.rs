@@ -598,6 +598,16 @@ impl Operations {
         write.may_be_seen || self.chain_of(op).is_some_and(|chain| chain.seen_version >= write.version)
     }
 
+    /// Whether a later request has written the same key below `fence`, with leases from all peers. Then that fence's flush had
+    /// not completed when either request was executed.
+    pub fn has_successor_below(&mut self, id: OperationId, fence: Version) -> bool {
+        let Some(key_hash) = self.get(id).map(|op| op.key_hash) else { return false };
+        self.promote_written(key_hash);
+        walk(&self.ops, self.ops[id.index as usize].next, |op| op.next)
+            .filter_map(|(_, op)| op.write_state.as_deref().filter(|_| op.state.has_written()))
+            .any(|write| write.was_current && write.version < fence)
+    }
+
     /// Records the version that a repeated request has written, so that later requests of its connection do not take it for
     /// another client's write.
     pub fn note_repeated(&mut self, id: OperationId, version: Version) {
