@@ -91,7 +91,7 @@ fn the_switch_pauses_busy_writers_and_loses_no_acknowledged_write() {
         let ending = tool.switch();
         let counts = [source.connect(), client(&node)].map(|mut client| client.ask("SELECT 5; GET count"));
         let is_paused = {
-            until(|| ending.code != Some(0) || source.connect().ask("CLIENT LIST").contains(" flags=b"));
+            until(|| ending.code != Some(0) || has_paused_writer(&source));
             source.connect().ask("SELECT 5; GET count") == counts[0]
         };
         is_over.store(true, Relaxed);
@@ -119,7 +119,7 @@ fn databases_that_are_swapped_during_the_switch_get_their_true_deadlines() {
     until(|| client(&node).ask("EXISTS k3") == "1");
     let ending = tool.switch();
     ending.expect(0, "Both sides are equal");
-    until(|| source.connect().ask("CLIENT LIST").contains(" flags=b"));
+    until(|| has_paused_writer(&source));
     source.connect().ask("CLIENT KILL TYPE normal");
     swapper.join().unwrap();
     assert_same(&source, &node);
@@ -190,6 +190,12 @@ fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) -> Optio
     let statistics = writer.ask("INFO stats");
     assert!(statistics.contains("sync_full:1\r") && !statistics.contains("sync_partial_ok:0\r"), "{statistics}");
     Some(source)
+}
+
+/// A writer that is paused inside MULTI has the flags `xb`.
+fn has_paused_writer(source: &RedisServer) -> bool {
+    let clients = source.connect().ask("CLIENT LIST");
+    clients.contains(" flags=b") || clients.contains(" flags=xb")
 }
 
 #[track_caller]
