@@ -90,8 +90,13 @@ fn expect_control_connections(nodes: &Nodes, membership: Membership) {
     for node in 0..3 {
         let mut redis = nodes.connect(node);
         assert_eq!(ask(&mut redis, &["KEYS", "zset*"]).len(), KEYS_COUNT / 2, "at node {node}");
-        ask(&mut redis, &["PUBLISH", "news", "heard"]);
-        listeners.iter_mut().for_each(|listener| assert_eq!([(); 7].map(|()| listener.read_line())[6], "heard"));
+        let message = format!("from{node}");
+        ask(&mut redis, &["PUBLISH", "news", &message]);
+        for (listening_node, listener) in listeners.iter_mut().enumerate() {
+            // A lost message ends the test in a read timeout, which names no node.
+            println!("node {listening_node} waits for the message of node {node}");
+            assert_eq!([(); 7].map(|()| listener.read_line())[6], message);
+        }
         for program in [CURRENT, &previous()].into_iter().filter(|_| membership == Membership::Table) {
             let status = nodes.operate(program, node, &["status"]);
             assert!((0..3).all(|member| status.contains(&nodes.id(member))), "{status}");
@@ -107,6 +112,7 @@ fn upgrade(membership: Membership, order: [usize; 3]) {
     (0..3).for_each(|node| write(&nodes, node, node));
     let steps = order.map(|node| (node, CURRENT)).into_iter().chain([(order[0], previous.as_str())]);
     for (step, (replaced, program)) in (1..).zip(steps) {
+        println!("node {replaced} becomes {program}");
         nodes.replace(replaced, program, &[]);
         (0..3).for_each(|node| write(&nodes, node, 3 * step + node));
         (0..3).for_each(|node| expect(&nodes, node, 3 * step + 3));
