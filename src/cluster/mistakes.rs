@@ -254,6 +254,12 @@ pub enum Mistake {
     /// A write that a flush has removed is executed again, though a later write of its key counts as earlier than that flush.
     #[cfg(feature = "planted_faults")]
     FlushedWriteRepeated,
+    /// A node answers the fetch of a kept key that it lacks with a tombstone, because its cache has evicted.
+    #[cfg(feature = "planted_faults")]
+    KeptPresumedEvicted,
+    /// A purge for the evictions and fences of a cache takes kept items too.
+    #[cfg(feature = "planted_faults")]
+    KeptPurged,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -34,7 +34,7 @@ use crate::arena::Arena;
 use crate::call::databases::Databases;
 use crate::call::{Large, Random, Registry};
 use crate::command::{Command, Reply};
-use crate::key::{self, Encoding, Key, KeyBuffer};
+use crate::key::{Encoding, Key, KeyBuffer};
 use crate::limits;
 use crate::observe::events::Events;
 use crate::time::{Seconds, Timestamp};
@@ -96,6 +96,7 @@ use self::notify::keyspace_events::Reaping;
 pub use self::notify::{Invalidated, Wanted};
 pub use self::replication::Walk;
 pub use self::replication::deltas::{Added, Arrival};
+pub(crate) use self::replication::fences::{FenceId, FenceScope};
 #[cfg(feature = "planted_faults")]
 pub(crate) use self::replication::record_tombstones::CoverMistake;
 pub(crate) use self::replication::record_tombstones::Covered;
@@ -198,8 +199,9 @@ pub struct Engine {
     /// Tombstones among the records, and their bytes.
     tombstones: u64,
     tombstone_bytes: usize,
-    /// By partition, the greatest version of a tombstone that is no longer here. Empty on a lone node.
-    fences: Box<[Version]>,
+    /// The part of those bytes that belongs to kept databases.
+    kept_tombstone_bytes: usize,
+    fences: replication::fences::Fences,
     /// Evictions, while somebody watches them.
     evictions: Option<Box<Events>>,
     /// The commands of Redis clients, and what they call their databases.
@@ -384,7 +386,8 @@ impl Engine {
             written: None,
             tombstones: 0,
             tombstone_bytes: 0,
-            fences: vec![Version::NONE; if options.replication.is_some() { key::PARTITIONS_COUNT as usize } else { 0 }].into(),
+            kept_tombstone_bytes: 0,
+            fences: replication::fences::Fences::default(),
             evictions: None,
             registry: Registry::none(),
             numbers: Databases::plain(),

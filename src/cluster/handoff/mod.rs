@@ -308,13 +308,25 @@ fn is_clean(turn: &Turn<'_>, node: PeerId) -> bool {
     turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[node].is_idle()
 }
 
-/// Version of this key that a node lacks, or may lack, as far as is known here.
-pub(super) fn lacked_by(turn: &Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
+/// For a key that is absent here, the version up to which a node's item is stale, or may be.
+pub(super) fn lacked_by(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
     let hint = turn.cluster.hints.get(node, key.bytes).map(|hint| hint.version);
-    let dirty = turn.cluster.hints.target(node).dirty_version(turn.partition_of(key.hash));
-    let dirty = dirty.filter(|&version| version > ALL && !turn.has_all_for(node));
     // That version itself is what is lacking, and no reason to drop it where it has arrived by another way.
-    hint.or(dirty).map(Version::previous).filter(|version| version.is_some())
+    hint.or_else(|| gone_from_dirty(turn, node, key)).map(Version::previous).filter(|version| version.is_some())
+}
+
+/// The newest write of an absent key that may have gone from a node's dirty partition without a trace.
+fn gone_from_dirty(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
+    let (partition, precious) = (turn.partition_of(key.hash), turn.engine.precious());
+    let dirty = turn.cluster.hints.target(node).dirty_version(partition).filter(|&version| version > ALL)?;
+    let evicted = (!turn.has_all_for(node)).then_some(dirty);
+    if !precious.contains(key.bytes) || planted!(turn.cluster.options, KeptPresumedEvicted) {
+        return evicted;
+    }
+    // A guess would delete the item on all replicas. Only an owner to which no node owes the key knows that it is gone.
+    let is_certain = turn.owns(turn.me(), key.hash) && turn.cluster.leases.has_all(turn.at) && !turn.is_missing(key.hash);
+    let deleted = Some(turn.engine.unsettled_fence(partition)).filter(|fence| fence.is_some());
+    evicted.filter(|_| precious.evicts_if_expiring(key.bytes)).max(deleted).filter(|_| is_certain)
 }
 
 /// Makes room for so many nodes.

@@ -6,6 +6,8 @@
 //!   partitions sent to their owners  -->  another walk: what this node does not own is released
 //! ```
 //!
+//! An item that may not be evicted is purged only for a delete whose tombstone is gone, and only for another owner, which sends it again.
+//!
 //! Lives here: both walks, and the release of one item. Not here: who announces (`transfer`), pins (`reply`).
 //! Both are Cassandra's cleanup in small steps.
 
@@ -15,11 +17,12 @@ use super::hints::Tail;
 use super::partitions::{PartitionLists, PartitionSet, links_of};
 use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
+use crate::cluster::mistakes::planted;
 use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::view::{PeerId, View};
 use crate::cluster::{Cluster, Mistake, PeerRequest, Turn, conflicts};
 use crate::command::{Replica, Value};
-use crate::engine::Cursor;
+use crate::engine::{Cursor, FenceId, FenceScope};
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of, partition_of_hash};
 use crate::peer::frame::{self, BeginFlags, FrameError, Kind};
 use crate::time::Monotonic;
@@ -57,7 +60,7 @@ pub struct Purges {
 /// What one walk purges, and who waits for it.
 #[derive(Debug, Default)]
 struct Purge {
-    /// By partition: 0 for nothing to purge, else 1 + the version up to which its items are stale. Empty for no partition at all.
+    /// By partition: 0 for nothing to purge, else 1 + the version up to which its evictable items are stale. Empty for no partition.
     stale: Box<[Version]>,
     /// By partition and node: the version up to which the items that this node owns too are stale.
     shared: BTreeMap<(u32, PeerId), Version>,
@@ -67,10 +70,16 @@ struct Purge {
 }
 
 impl Purge {
+    fn add_shared(&mut self, partition: u32, node: PeerId, stale_through: Version) {
+        let through = self.shared.entry((partition, node)).or_default();
+        *through = stale_through.max(*through);
+    }
+
     /// The version up to which items of this bucket are purged.
-    fn stale_through(&self, view: &View, bucket: u32) -> Option<Version> {
+    fn stale_through(&self, view: &View, bucket: u32, is_evictable: bool) -> Option<Version> {
         let partition = partition_of(bucket, view.ring.buckets());
-        let of_all = self.stale.get(partition as usize).filter(|stale| stale.is_some()).map(|stale| stale.previous());
+        let of_all =
+            self.stale.get(partition as usize).filter(|stale| stale.is_some() && is_evictable).map(|stale| stale.previous());
         let shared = self.shared.range((partition, PeerId(0))..=(partition, PeerId(u16::MAX)));
         shared.filter(|((_, node), _)| view.owns(*node, bucket)).map(|(_, through)| *through).max().max(of_all)
     }
@@ -167,14 +176,18 @@ pub(in crate::cluster) fn queue(
     if !purges.has_room() {
         return Ok(false);
     }
-    while let Some(partition) = frame::read_partition(&mut list, horizon)? {
-        turn.engine.raise_partition_fence(partition.number, partition.fence);
-        match from.node {
-            Some(node) if flags.contains(BeginFlags::SHARED) => {
-                purges.queued.shared.insert((partition.number, node), partition.stale_through);
-            }
-            Some(_) => purges.add(partition.number, partition.stale_through),
-            None => {}
+    let scope = if flags.contains(BeginFlags::CACHE) { FenceScope::Cache } else { FenceScope::All };
+    while let Some(frame::Partition { number, stale_through, fence }) = frame::read_partition(&mut list, horizon)? {
+        turn.engine.raise_fence_at(FenceId { partition: number, scope }, fence);
+        let Some(node) = from.node else { continue };
+        if flags.contains(BeginFlags::SHARED) {
+            purges.queued.add_shared(number, node, stale_through);
+            continue;
+        }
+        purges.add(number, stale_through);
+        if scope == FenceScope::All && fence.is_some() {
+            // Above the fence, only the sender's evictions make an item stale.
+            purges.queued.add_shared(number, node, stale_through.min(fence));
         }
     }
     if from.node.is_some() {
@@ -317,13 +330,15 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         purges.current = std::mem::take(&mut purges.queued);
         purges.cursor = Some(Cursor::default());
     }
+    let precious = turn.engine.precious();
     let mut budget = PURGE_LINES / WALK_BUDGET;
     while let Some(cursor) = turn.cluster.handoffs.purges.cursor.filter(|_| budget > 0) {
         budget -= 1;
         let (buckets, current) = (turn.buckets(), &turn.cluster.handoffs.purges.current);
         let mut keys: Vec<(Box<[u8]>, Version)> = Vec::new();
         let next = turn.engine.walk_copies(cursor, turn.now, WALK_BUDGET, &mut |replica: Replica<'_>| {
-            if let Some(through) = current.stale_through(&turn.cluster.view, bucket_of(replica.key.hash, buckets))
+            let is_evictable = precious.may_evict(&replica) || planted!(turn.cluster.options, KeptPurged);
+            if let Some(through) = current.stale_through(&turn.cluster.view, bucket_of(replica.key.hash, buckets), is_evictable)
                 && replica.version <= through
                 && !replica.tombstone
             {
@@ -333,7 +348,7 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         for (key, through) in keys {
             let key = Key::new(&key);
             conflicts::on_removal(turn, &key);
-            if !is_spared(turn, &key) && turn.engine.invalidate_through(&key, through, turn.now) {
+            if turn.engine.invalidate_through(&key, through, turn.now) {
                 turn.cluster.watermark.reset();
                 turn.cluster.handoffs.purges.purged += 1;
                 turn.cluster.handoffs.purges.current.purged.insert(partition_of_hash(key.hash, buckets));
@@ -356,13 +371,4 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
             sync_acks::send_after_sync(turn, from, response);
         }
     }
-}
-
-/// Whether an item stays though it may be stale: it is on disk and may not be evicted, and no node that asks for the purge has a copy.
-fn is_spared(turn: &Turn<'_>, key: &Key<'_>) -> bool {
-    let Cluster { handoffs, view, .. } = &*turn.cluster;
-    let mut senders = handoffs.purges.current.waiting.iter().filter_map(|from| from.node);
-    (handoffs.is_restored || turn.engine.has_journal())
-        && turn.engine.is_precious(key)
-        && !senders.any(|node| view.owns(node, turn.bucket_of(key.hash)))
 }

@@ -29,7 +29,7 @@ use crate::cluster::state::requests::{Purpose, Request, SentCopies};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Replica, Value};
-use crate::engine::Walk;
+use crate::engine::{FenceId, FenceScope, Walk};
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
 use crate::peer::frame::{self, Along, BeginFlags, Copies, Kind};
 use crate::version::Version;
@@ -123,7 +123,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
     let marks: Box<[Version]> = (0..PARTITIONS_COUNT).map(mark).collect();
     // With nothing evicted, all that is newer than what the node has is still here, and follows.
     let keeps_all = turn.has_all_for(node);
-    let (mut lists, mut fences) = (PartitionLists::default(), BTreeMap::new());
+    let (mut lists, mut precious_lists, mut fences) = (PartitionLists::default(), PartitionLists::default(), BTreeMap::new());
     let dirty = (0..PARTITIONS_COUNT).zip(&marks).filter(|(_, mark)| mark.is_some());
     for (number, version) in dirty.map(|(number, mark)| (number, mark.previous())) {
         let fence = turn.engine.partition_fence(number);
@@ -143,14 +143,27 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
         if stale_through.is_some() || is_new {
             let partition = frame::Partition { number, stale_through, fence };
             links_of(turn, node, number).into_iter().for_each(|link| lists.add(link, partition));
+            if let Some(partition) = for_precious(turn, partition) {
+                links_of(turn, node, number).into_iter().for_each(|link| precious_lists.add(link, partition));
+            }
         }
     }
-    let announced = announce(turn, node, &lists, BeginFlags::NONE) + announce_outdated(turn, node);
+    let announced = announce(turn, node, &lists, BeginFlags::CACHE.when(turn.engine.has_precious()))
+        + announce(turn, node, &precious_lists, BeginFlags::NONE)
+        + announce_outdated(turn, node);
     let (walk, hot, failed) = (Some(Walk::default()), Vec::new(), BTreeSet::new());
     let transfer = Transfer { marks, tail, fences, announced, walk, hot, failed, is_refused: false, is_held: false };
     estimate(turn, node, &transfer);
     turn.cluster.handoffs[node].transfer = Some(transfer);
     true
+}
+
+/// The part of an announcement that holds for keys that may not be evicted: only their own lost tombstones make them stale.
+fn for_precious(turn: &Turn<'_>, of_cache: frame::Partition) -> Option<frame::Partition> {
+    let number = of_cache.number;
+    let fence = of_cache.fence.min(turn.engine.fence_at(FenceId { partition: number, scope: FenceScope::All }));
+    let stale_through = of_cache.stale_through.min(turn.engine.unsettled_fence(number));
+    (turn.engine.has_precious() && fence.is_some()).then_some(frame::Partition { number, stale_through, fence })
 }
 
 /// Sends lists of partitions to be purged. Returns the number of frames.

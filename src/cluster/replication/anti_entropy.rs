@@ -386,8 +386,7 @@ pub(in crate::cluster) fn serve_versions(
         let Some((key, version)) = frame::read_version_of(&mut list, horizon)? else { break };
         let me = turn.me();
         let Some(node) = from.node.filter(|_| is_at_rest && turn.owns(me, key.hash)) else { continue };
-        let partition = turn.partition_of(key.hash);
-        let fence = turn.engine.fence().max(turn.engine.partition_fence(partition).next());
+        let fence = turn.engine.fence().max(turn.engine.fence_of(&key).next());
         let here = turn.engine.header_of(&key, now).map(|copy| copy.version);
         match here {
             Some(here) if here > version && here <= through => {

@@ -10,9 +10,9 @@
 use super::chains::Chains;
 use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Typing, Value};
-use crate::engine::Engine;
 use crate::engine::store::index::Slot;
 use crate::engine::store::segment::Location;
+use crate::engine::{Engine, FenceId};
 use crate::key::{Encoding, Key};
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
@@ -60,7 +60,7 @@ pub(super) enum What {
     Cover,
     Fence,
     PlannedFlush,
-    PartitionFence(u32),
+    PartitionFence(FenceId),
     Ring,
     Unsaved,
 }
@@ -197,9 +197,9 @@ impl Engine {
         self.journal.enter_keyless(What::PlannedFlush, Version::NONE, &[]);
     }
 
-    pub(in crate::engine) fn note_partition_fence(&mut self, partition: u32, version: Version) {
+    pub(in crate::engine) fn note_partition_fence(&mut self, id: FenceId, version: Version) {
         let shown = self.journal.shown;
-        self.journal.enter_keyless(What::PartitionFence(partition), version, &[]);
+        self.journal.enter_keyless(What::PartitionFence(id), version, &[]);
         self.journal.shown = shown;
     }
 
@@ -231,7 +231,7 @@ impl Engine {
                 What::Cover => put(Noted::Cover(value, entry.version)),
                 What::Fence => put(Noted::Fence(entry.version)),
                 What::PlannedFlush => put(Noted::PlannedFlush(self.planned)),
-                What::PartitionFence(partition) => put(Noted::PartitionFence(partition, entry.version)),
+                What::PartitionFence(id) => put(Noted::PartitionFence(id, entry.version)),
                 What::Ring => put(Noted::Ring(value)),
                 What::Unsaved => put(Noted::Unsaved(value)),
             }

@@ -16,7 +16,7 @@
 
 use std::collections::HashMap;
 
-use super::Engine;
+use super::{Engine, FenceId};
 use crate::call::{Fault, batch};
 use crate::command::{Call, Command, Error, Replica, Reply, Set, Value, Verb};
 use crate::key::Key;
@@ -127,7 +127,7 @@ pub(crate) enum Noted<'e> {
     Cover(&'e [u8], Version),
     Fence(Version),
     PlannedFlush(Option<Timestamp>),
-    PartitionFence(u32, Version),
+    PartitionFence(FenceId, Version),
     /// See `Engine::journal_ring_note`.
     Ring(&'e [u8]),
     /// See `upstream::writes::log_entries`.

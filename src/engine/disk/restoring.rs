@@ -19,7 +19,7 @@ use crate::engine::replication::VERSION_END;
 use crate::engine::store::index::Slot;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Cursor, Engine, Merge};
-use crate::key::{self, Key};
+use crate::key::Key;
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
@@ -74,11 +74,6 @@ impl Engine {
     /// Whether an item of this key may not be left out.
     pub(crate) fn is_precious(&self, key: &Key<'_>) -> bool {
         self.precious().contains(key.bytes)
-    }
-
-    /// The partition of a key, where partitions have fences.
-    pub(crate) fn fenced_partition(&self, key: &Key<'_>) -> Option<u32> {
-        self.options.replication.map(|replication| key::partition_of_hash(key.hash, replication.buckets))
     }
 
     /// Restores an item or a tombstone.

@@ -54,9 +54,7 @@ impl Engine {
         if self.fence.is_some() {
             put(Noted::Fence(self.fence));
         }
-        for (partition, version) in (0..).zip(&self.fences).filter(|(_, version)| version.is_some()) {
-            put(Noted::PartitionFence(partition, *version));
-        }
+        self.fences.iter().for_each(|(id, version)| put(Noted::PartitionFence(id, version)));
     }
 
     pub(crate) fn planned_flush(&self) -> Option<Timestamp> {

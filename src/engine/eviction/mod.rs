@@ -338,10 +338,8 @@ impl Engine {
         let record = self.log.record(found.location);
         self.counts.remove(record);
         if record.is_tombstone() {
-            self.tombstones -= 1;
-            self.tombstone_bytes -= record.record_bytes();
-        }
-        if record.is_extended() {
+            self.uncount_tombstone(found.location);
+        } else if record.is_extended() {
             self.release_value(found.location);
         }
         self.log.kill(found.location);
@@ -479,17 +477,18 @@ impl Engine {
         let (extended, is_stub) = (record.extent().is_some(), record.stub().is_some());
         // Group by the remaining TTL, which may be much shorter than when the item was written.
         let group = self.log.group_of(record.expiry(), now);
+        let is_retained = record.is_tombstone() && self.retains_tombstone(record);
         let stays = match reason {
             Reason::Expired | Reason::Compaction => true,
             // A long value has its own position in the queue.
-            _ if extended || self.is_unsaved(record.key()) => true,
+            _ if extended || is_retained || self.is_unsaved(record.key()) => true,
             Reason::Purge => false,
             Reason::Eviction if record.is_tombstone() && !self.has_many_tombstones() => true,
             Reason::Eviction => slot.frequency() >= self.uses_needed(queue, record.record_bytes()) + self.uses_more,
         };
         let target = if reason == Reason::Eviction && !is_stub { Queue::Main } else { queue };
         let found = Found { place, location };
-        let is_moved = match extended || (stays && queue.is_cold()) {
+        let is_moved = match extended || is_retained || (stays && queue.is_cold()) {
             true => self.move_precious(found, target, group),
             false => {
                 stays

@@ -22,19 +22,22 @@
 
 use super::Supply;
 use crate::arena::PAGE_BYTES;
+use crate::call::Kind;
 use crate::call::databases::Databases;
+use crate::command::Replica;
 use crate::engine::Engine;
 use crate::engine::flash::Readiness;
 use crate::engine::store::put::Form;
 use crate::engine::store::segment::Queue;
 use crate::engine::store::write::Write;
 use crate::key::database_of;
-use crate::time::Seconds;
+use crate::time::{Expiry, Seconds};
 
 /// The keys whose items may not be evicted: those of kept databases, and all with `-M`.
 #[derive(Clone, Copy)]
 pub(crate) struct Precious {
     is_all: bool,
+    evicts_expiring: bool,
     databases: &'static Databases,
 }
 
@@ -42,12 +45,23 @@ impl Precious {
     pub(crate) fn contains(self, key: &[u8]) -> bool {
         self.is_all || self.databases.is_kept(database_of(key).0)
     }
+
+    /// Whether the item of such a key is evicted after all if it has an expiry: see `volatile`.
+    pub(crate) fn evicts_if_expiring(self, key: &[u8]) -> bool {
+        self.evicts_expiring && !self.databases.is_kept(database_of(key).0)
+    }
+
+    /// Whether this very item may be evicted. The expiry of a hash may be that of its last field, which does not count.
+    pub(crate) fn may_evict(self, item: &Replica<'_>) -> bool {
+        let expires = item.expiry != Expiry::NEVER && item.typing.kind != Kind::EXPIRING_HASH;
+        !self.contains(item.key.bytes) || (expires && self.evicts_if_expiring(item.key.bytes))
+    }
 }
 
 impl Engine {
     /// The test of `is_precious` as a value, which can be used during a walk.
     pub(crate) fn precious(&self) -> Precious {
-        Precious { is_all: self.options.eviction_disabled, databases: self.numbers }
+        Precious { is_all: self.options.eviction_disabled, evicts_expiring: self.hand.is_some(), databases: self.numbers }
     }
 
     /// Whether any keys are protected from eviction.

@@ -342,7 +342,7 @@ impl Engine {
     }
 
     /// Leases a segment even if other shards wait for memory: the drain that needs it frees another one.
-    pub(super) fn lease_for_drain(&mut self) -> bool {
+    pub(in crate::engine) fn lease_for_drain(&mut self) -> bool {
         while !self.lease() {
             if self.log.give_pages_back(0) == 0 && !self.log.leaving.shed() {
                 return false;

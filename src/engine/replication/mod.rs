@@ -3,21 +3,20 @@
 //! ```text
 //!   merge:      greater version > tombstone > greater (value, flags, expiry, ..)        in whichever order they arrive
 //!   tombstone:  a record without a value, until it expires, or memory is needed and all of them take more than
-//!               their share; then only a fence stays:
-//!   fences:     | 0 | v | 0 | ... |   one a partition: a replica of an absent key with a version up to v is refused
+//!               their share; then only a fence stays
 //! ```
 //!
-//! A fence may refuse a replica that nobody deleted. That causes a miss, but a deleted item never returns. A standalone node has
-//! neither tombstones nor these fences.
+//! A standalone node has neither tombstones nor such fences.
 //!
 //! An expired item leaves a tombstone too, if another node may still have the value that it overwrote. That is so for items above
 //! the *settled* version (`settle`).
 //!
-//! Lives here: merge, export, tombstones, fences. The submodules: `deltas` (changes of long values), `record_tombstones` (deletes
+//! Lives here: merge, export, tombstones. The submodules: `deltas` (changes of long values), `fences`, `record_tombstones` (deletes
 //! of whole records). Not here: which nodes hold replicas, and sending them (`cluster`).
 //! Merge is the last-writer-wins register of Shapiro et al., *Conflict-free Replicated Data Types*, with a total order on ties.
 
 pub(super) mod deltas;
+pub(super) mod fences;
 pub(super) mod record_tombstones;
 
 use std::cmp::Ordering;
@@ -33,7 +32,7 @@ use super::{Cursor, Engine, Merge, Replication, Used};
 use crate::call::Kind;
 use crate::call::databases::records;
 use crate::command::{Replica, Reply, Typing, Value};
-use crate::key::{self, Key, KeyBuffer};
+use crate::key::{Key, KeyBuffer};
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -299,7 +298,7 @@ impl Engine {
             match replica.expiry.expired(seconds) {
                 false => visit(engine, slot, replica),
                 true if replica.version <= engine.settled => {}
-                true if replica.tombstone && engine.full_life(replica.version).expired(seconds) => {}
+                true if replica.tombstone && engine.renewal(engine.log.record(slot.location()), seconds).is_none() => {}
                 true => visit(engine, slot, engine.tombstone(replica.key, replica.version, now)),
             }
         })
@@ -350,9 +349,6 @@ impl Engine {
         self.listeners.join_ring();
         self.options.replication = Some(replication);
         self.version_bits = VersionBits::new(&self.options);
-        if self.fences.is_empty() {
-            self.fences = vec![Version::NONE; key::PARTITIONS_COUNT as usize].into();
-        }
     }
 
     /// Issues a version that no write so far has, and that later writes exceed.
@@ -407,41 +403,17 @@ impl Engine {
         self.fence
     }
 
-    /// Greatest version of a tombstone of this partition that is no longer here; 0 for none.
-    pub fn partition_fence(&self, partition: u32) -> Version {
-        self.fences.get(partition as usize).copied().unwrap_or_default()
-    }
-
-    /// Whether any partition has a fence for tombstones that are no longer here. Checks all partitions.
-    pub fn has_partition_fences(&self) -> bool {
-        self.fences.iter().any(|fence| fence.is_some())
-    }
-
-    /// Raises the fence of a partition, so that this node also refuses the replicas whose tombstones another node has dropped.
-    pub fn raise_partition_fence(&mut self, partition: u32, version: Version) {
-        if let Some(fence) = self.fences.get_mut(partition as usize).filter(|fence| **fence < version) {
-            *fence = version;
-            self.note_partition_fence(partition, version);
-        }
-    }
-
-    fn partition_of(&self, key: &Key<'_>) -> u32 {
-        let buckets = self.options.replication.map_or(1, |replication| replication.buckets);
-        key::partition_of_hash(key.hash, buckets)
-    }
-
-    pub(super) fn fence_of(&self, key: &Key<'_>) -> Version {
-        if self.fences.is_empty() { Version::NONE } else { self.partition_fence(self.partition_of(key)) }
-    }
-
     fn tombstone_expiry(&self, now: Timestamp) -> Expiry {
         let life_s = self.options.replication.map_or(0, |replication| replication.tombstone_s);
         Expiry(now.seconds().0.saturating_add(life_s))
     }
 
-    /// The expiry of a tombstone that was written when its version was issued. Only a short-lived tombstone (a trace) ends earlier.
-    fn full_life(&self, version: Version) -> Expiry {
-        self.tombstone_expiry(version.given_at())
+    /// The next expiry of an unsettled tombstone that has expired; `None` if it ends. A short-lived one (a trace) gets the full life.
+    fn renewal(&self, tombstone: Record<'_>, now: Seconds) -> Option<Expiry> {
+        match self.tombstone_expiry(tombstone.version().given_at()) {
+            full_life if !full_life.expired(now) => Some(full_life),
+            _ => self.retains_tombstone(tombstone).then_some(Expiry(now.0.saturating_add(RENEWAL_S))),
+        }
     }
 
     /// Finds the record of a key, tombstone or not. Removes a record that is expired, flushed, or under a range tombstone.
@@ -556,8 +528,8 @@ impl Engine {
         let put = if self.options.eviction_disabled { self.put_overdrawing(&write, now) } else { self.put_absent(&write, now) };
         if put.is_err() {
             // No memory for a tombstone: the fence also refuses the item's replicas, and some others.
-            let (version, partition) = (self.next_version(now), self.partition_of(&Key::new(key)));
-            self.raise_partition_fence(partition, version);
+            let version = self.next_version(now);
+            self.raise_fence_at(self.fence_for(&Key::new(key)), version);
         }
         Reply::Deleted
     }
@@ -578,44 +550,42 @@ impl Engine {
     pub(super) fn expire_to_tombstone(&mut self, found: Found, now: Seconds) -> bool {
         let record = self.log.record(found.location);
         let (version, extended, is_trace) = (record.version(), record.is_extended(), record.is_tombstone());
-        if self.options.replication.is_none() || version <= self.settled || (is_trace && self.full_life(version).expired(now)) {
+        if self.options.replication.is_none() || version <= self.settled {
             return false;
         }
+        let expiry = match version <= self.settling {
+            _ if is_trace => self.renewal(record, now),
+            true => Some(Expiry(now.0.saturating_add(TRACE_S))),
+            false => Some(self.tombstone_expiry(Timestamp::from_seconds(now.0))),
+        };
+        let Some(expiry) = expiry else { return false };
         let mut key = KeyBuffer::new();
         // No record has a key that is too long for the buffer.
         _ = key.try_extend_from_slice(record.key());
         let type_field = TypeField::new(Typing::default(), key.len());
         let shape = Shape { key_bytes: key.len(), type_field, tombstone: true, ..Shape::default() };
-        let expiry = match version <= self.settling {
-            _ if is_trace => self.full_life(version),
-            true => Expiry(now.0.saturating_add(TRACE_S)),
-            false => self.tombstone_expiry(Timestamp::from_seconds(now.0)),
-        };
         let bytes = shape.record_bytes();
         let queue = if self.keeps { Queue::Small } else { self.queue_of(found.location) };
         let group = self.log.group_of(expiry, now);
-        if !self.log.has_room(queue, group, bytes, 0) && !self.lease_free() {
+        let is_retained = self.retains_tombstone(record);
+        if !(self.log.has_room(queue, group, bytes, 0) || self.lease_free() || (is_retained && self.lease_for_drain())) {
             // The fence also refuses the older item, and some others.
-            let partition = self.partition_of(&Key::new(&key));
-            self.raise_partition_fence(partition, version);
+            self.raise_fence_at(self.fence_for(&Key::new(&key)), version);
             return false;
         }
         let target = self.log.append(queue, group, bytes, expiry, version);
         let stamp = Stamp { version, expiry, stale: false, token_sent: false };
         shape.write(self.log.room_mut(target, bytes), &key, stamp);
-        let old = self.log.record(found.location);
-        self.counts.remove(old);
+        self.counts.remove(self.log.record(found.location));
         if is_trace {
-            self.tombstones -= 1;
-            self.tombstone_bytes -= old.record_bytes();
+            self.uncount_tombstone(found.location);
         }
         if extended {
             self.release_value(found.location);
         }
         self.log.kill(found.location);
         self.index.update(found.place, Slot::live(target, 0, false));
-        self.tombstones += 1;
-        self.tombstone_bytes += bytes;
+        self.count_tombstone(&key, bytes);
         true
     }
 
@@ -625,8 +595,7 @@ impl Engine {
         let record = self.log.record(location);
         self.forgotten = self.forgotten.max(record.version());
         if record.is_tombstone() && record.version() > self.settled {
-            let (partition, version) = (self.partition_of(&Key::new(record.key())), record.version());
-            self.raise_partition_fence(partition, version);
+            self.raise_fence_at(self.fence_for(&Key::new(record.key())), record.version());
         }
     }
 }
@@ -680,3 +649,5 @@ const USES_MAX: u8 = 3;
 
 /// The life of an expired item's tombstone if older replicas can only be in flight, in seconds.
 const TRACE_S: u32 = 10;
+/// The further life of a retained tombstone at each expiry, in seconds: its memory is free so soon after the ring has settled.
+const RENEWAL_S: u32 = 60;

@@ -301,10 +301,8 @@ impl Engine {
 
     /// Writes a tombstone, or raises the partition's fence if that fails.
     fn leave_tombstone(&mut self, key: &Key<'_>, version: Version, now: Timestamp) {
-        if self.put_tombstone(key, version, now).is_err()
-            && let Some(partition) = self.fenced_partition(key)
-        {
-            self.raise_partition_fence(partition, version);
+        if self.put_tombstone(key, version, now).is_err() {
+            self.raise_fence_at(self.fence_for(key), version);
         }
     }
 

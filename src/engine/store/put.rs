@@ -97,7 +97,7 @@ impl Engine {
         let more_bytes = self.more_bytes(write, &form);
         let need = Need { queue: self.queue_for(write), group, record_bytes: shape.record_bytes(), pages, more_bytes };
         self.make_record_room(write, &need, now).inspect_err(|refusal| self.want_body_again(&form, *refusal))?;
-        self.count_tombstone(write, &shape);
+        self.count_if_tombstone(write, &shape);
         let version = self.version_of(write, now);
         let target = self.place_for(write, &need, version);
         shape.write(self.log.room_mut(target, shape.record_bytes()), write.key, write.stamp(version));
@@ -268,10 +268,9 @@ impl Engine {
         }
     }
 
-    fn count_tombstone(&mut self, write: &Write<'_>, shape: &Shape) {
+    fn count_if_tombstone(&mut self, write: &Write<'_>, shape: &Shape) {
         if write.tombstone {
-            self.tombstones += 1;
-            self.tombstone_bytes += shape.record_bytes();
+            self.count_tombstone(write.key, shape.record_bytes());
         }
     }
 
@@ -342,7 +341,7 @@ impl Engine {
         let Some(found) = write.found else { unreachable!("written over nothing") };
         let version = self.version_of(write, now);
         let stamp = write.stamp(version);
-        self.count_tombstone(write, shape);
+        self.count_if_tombstone(write, shape);
         self.unschedule_fields(found.location);
         let at = shape.value_offset();
         let old = self.log.record(found.location);

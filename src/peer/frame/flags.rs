@@ -12,7 +12,7 @@
 //!   PART       first      last           count of uses ..
 //!   PUT_DONE   full       disk
 //!   PUTS_DONE  full       disk
-//!   BEGIN      shared
+//!   BEGIN      shared     cache
 //!   VERSIONS   keeps all
 //! ```
 //!
@@ -155,6 +155,8 @@ flags! {
     struct BeginFlags {
         /// Only items that the sender owns too are purged. Sent only to a node whose offer says that it has restored items.
         SHARED = 1,
+        /// The fences say nothing about keys that may not be evicted. Those have a `Begin` of their own.
+        CACHE = 2,
     }
 
     /// Flags of a `Versions`.

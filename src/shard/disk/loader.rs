@@ -18,12 +18,12 @@ use std::fmt;
 use arrayvec::ArrayVec;
 
 use super::duplicates::Duplicates;
-use super::records::{BEGIN, COVER, NO_FLUSH, RING, UNSAVED};
+use super::records::{BEGIN, COVER, NO_FLUSH, RING, UNSAVED, partition_fence};
 use crate::call::databases::records;
 use crate::call::{Kind, Large};
 use crate::command::{Replica, Typing, Value};
 use crate::disk::{Origin, Record, Recovered};
-use crate::engine::{Engine, Entries, Overflow, Recovery, Restored, is_planted};
+use crate::engine::{Engine, Entries, FenceId, Overflow, Recovery, Restored, is_planted};
 use crate::key::{Key, KeyBuffer, database_of, losers};
 use crate::limits;
 use crate::routing::{Place, Routes, ShardId};
@@ -41,8 +41,8 @@ pub struct Loader {
     /// The lowest fence of the origins so far, which holds for all keys.
     fence: Option<Version>,
     planned: Option<Timestamp>,
-    /// By partition, the newest tombstone that has expired.
-    partition_fences: BTreeMap<u32, Version>,
+    /// For each fence, the newest tombstone that has expired.
+    partition_fences: BTreeMap<FenceId, Version>,
     /// Structures that are kept beyond their end, since a later change may move it.
     ended: HashMap<Box<[u8]>, Version>,
     /// Keys with a change behind damage that found no base, and with no whole value since.
@@ -209,7 +209,7 @@ impl Loader {
         let entries = engine.finish_loading(|engine| {
             engine.raise_fence(self.fence.unwrap_or_default());
             self.planned.into_iter().for_each(|at| engine.flush(at));
-            self.partition_fences.iter().for_each(|(partition, version)| engine.raise_partition_fence(*partition, *version));
+            self.partition_fences.iter().for_each(|(id, version)| engine.raise_fence_at(*id, *version));
         });
         if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
             turn.finish_restore(self.is_damaged);
@@ -312,8 +312,7 @@ impl Loader {
                 }
             }
             Record::FlushAt(at) => self.source.planned = Some(at).filter(|at| *at != NO_FLUSH),
-            Record::PartitionFence { partition, version } => shard.engine.raise_partition_fence(partition, version),
-            _ => {}
+            _ => partition_fence(record).into_iter().for_each(|(id, version)| shard.engine.raise_fence_at(id, version)),
         }
     }
 
@@ -333,11 +332,8 @@ impl Loader {
             engine.restore_cover(replica.key.bytes, replica.version);
         }
         let restored = engine.restore_item(replica);
-        if replica.tombstone
-            && (restored == Restored::Skipped || replica.expiry.expired(now.seconds()))
-            && let Some(partition) = engine.fenced_partition(&replica.key)
-        {
-            let fence = self.partition_fences.entry(partition).or_default();
+        if replica.tombstone && (restored == Restored::Skipped || replica.expiry.expired(now.seconds())) {
+            let fence = self.partition_fences.entry(engine.fence_for(&replica.key)).or_default();
             *fence = replica.version.max(*fence);
         }
         if uses > 0 {

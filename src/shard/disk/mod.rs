@@ -409,8 +409,7 @@ impl Disk {
                     Record::Note { topic: records::UNSAVED, bytes, .. } => engine.needs_unsaved_note(bytes),
                     Record::Fence(version) => version == engine.fence(),
                     Record::FlushAt(at) => Some(at) == engine.planned_flush(),
-                    Record::PartitionFence { partition, version } => version == engine.partition_fence(partition),
-                    _ => false,
+                    _ => records::partition_fence(old).is_some_and(|(id, version)| version == engine.fence_at(id)),
                 };
                 if holds {
                     log.append(old);

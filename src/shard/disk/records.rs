@@ -3,7 +3,8 @@
 //! Lives here: that table, and the topics of notes, which are part of the format. Not here: bytes (`disk`), the way back (`loader`).
 
 use crate::disk::Record;
-use crate::engine::{Noted, Part};
+use crate::engine::{FenceId, FenceScope, Noted, Part};
+use crate::key::PARTITIONS_COUNT;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -11,6 +12,8 @@ use crate::version::Version;
 pub(in crate::shard) const BEGIN: u8 = 0;
 /// A record was deleted with the note's version. Its bytes are the key of the record's tombstone.
 pub(in crate::shard) const COVER: u8 = 5;
+/// The fence of a cache beside kept databases has the note's version. Its two bytes are the partition, the lower one first.
+const CACHE_FENCE: u8 = 6;
 /// Bytes of the cluster.
 pub(super) const RING: u8 = 64;
 /// A write that its upstream lacks.
@@ -30,8 +33,45 @@ pub(in crate::shard) fn record(noted: Noted<'_>) -> Record<'_> {
         Noted::Cover(bytes, version) => Record::Note { topic: COVER, version, bytes },
         Noted::Fence(version) => Record::Fence(version),
         Noted::PlannedFlush(at) => Record::FlushAt(at.unwrap_or(NO_FLUSH)),
-        Noted::PartitionFence(partition, version) => Record::PartitionFence { partition, version },
+        Noted::PartitionFence(FenceId { partition, scope }, version) => match scope {
+            FenceScope::All => Record::PartitionFence { partition, version },
+            FenceScope::Cache => Record::Note { topic: CACHE_FENCE, version, bytes: &PARTITIONS[partition as usize] },
+        },
         Noted::Unsaved(bytes) => Record::Note { topic: UNSAVED, version: Version::NONE, bytes },
         Noted::Ring(bytes) => Record::Note { topic: RING, version: Version::NONE, bytes },
+    }
+}
+
+/// The fence that a record sets, if it is one of a partition.
+pub(super) fn partition_fence(record: &Record<'_>) -> Option<(FenceId, Version)> {
+    match *record {
+        Record::PartitionFence { partition, version } => Some((FenceId { partition, scope: FenceScope::All }, version)),
+        Record::Note { topic: CACHE_FENCE, version, bytes: &[low, high] } => {
+            Some((FenceId { partition: u16::from_le_bytes([low, high]).into(), scope: FenceScope::Cache }, version))
+        }
+        _ => None,
+    }
+}
+
+/// The bytes of each partition's number, for a note to borrow.
+static PARTITIONS: [[u8; 2]; PARTITIONS_COUNT as usize] = {
+    let (mut numbers, mut partition) = ([[0; 2]; PARTITIONS_COUNT as usize], 0);
+    while partition < numbers.len() {
+        numbers[partition] = (partition as u16).to_le_bytes();
+        partition += 1;
+    }
+    numbers
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_note_of_a_cache_fence_keeps_its_bytes() {
+        let (id, version) = (FenceId { partition: 0x0a0b, scope: FenceScope::Cache }, Version::from_bits(7));
+        let note = record(Noted::PartitionFence(id, version));
+        assert!(matches!(note, Record::Note { topic: 6, bytes: [0x0b, 0x0a], .. }));
+        assert_eq!(partition_fence(&note), Some((id, version)));
     }
 }

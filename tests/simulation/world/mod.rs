@@ -497,10 +497,14 @@ impl World {
         }
     }
 
-    /// A client's request at a node.
+    /// A client's request at a node. A SELECT may stand in front of it.
     pub fn request(&mut self, node: usize, core: usize, (client, generation): (usize, u32), number: u32, text: &[u8]) {
         let Build { registry, item_bytes_max, .. } = self.nodes[node].build;
         let mut session = protocol::Session::new(protocol::Options { registry, item_bytes_max, ..Default::default() });
+        let text = match text.starts_with(b"*2\r\n$6\r\nSELECT").then(|| session.step(text)) {
+            Some(protocol::Step::Reply { consumed, .. }) => &text[consumed..],
+            _ => text,
+        };
         match session.step(text) {
             protocol::Step::Command { command, framing, .. } => {
                 let ticket = Ticket { connection: client as u32, generation, slot: number, descriptor: client as i32 };

@@ -323,7 +323,8 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_command() {
-        let manual = include_str!("../../../../docs/redis.md");
+        // Read at run time, so that an edit of the page compiles nothing.
+        let manual = std::fs::read_to_string("docs/redis.md").unwrap();
         let (_, rest) = manual.split_once("<!-- commands of RESP -->\n").unwrap();
         let (section, _) = rest.split_once("\n\n").unwrap();
         assert!(section.trim() == table().trim(), "the table of commands in docs/redis.md is to be:\n{}", table());
