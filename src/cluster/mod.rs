@@ -15,7 +15,7 @@
 //!   tests          mistakes        faults that the simulator injects
 //! ```
 //!
-//! The files use each other in one direction, and each names few fields of [`Cluster`]: the `tidy` test checks both.
+//! The files use each other in one direction: `tests/tidy/cycles.rs` checks that.
 //!
 //! Lives here: the options, and the state of a core's part of the ring as a whole. Not here: frames and handshakes (`peer`), who owns what
 //! (`placement`), sockets (`runtime`).

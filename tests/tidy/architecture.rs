@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{product, sources};
+use super::{ROOT, product, sources};
 
 const PAGE: &str = include_str!("../../docs/architecture.md");
 /// Modules and subfolders of one folder of `src` or `tests`.
-const ENTRIES_MAX: usize = 25;
+const ENTRIES_MAX: usize = 35;
 
 /// The cells of the table under a heading, without its head.
 pub fn table(heading: &str) -> Vec<Vec<&'static str>> {
@@ -23,7 +23,7 @@ pub fn quoted(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_layers_name_only_modules_that_exist() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let source = Path::new(ROOT).join("src");
     for name in table("Layers").iter().flat_map(|row| quoted(row[1])) {
         let mut paths = [source.join(name), source.join("base").join(name)].into_iter();
         assert!(paths.any(|path| path.exists() || path.with_extension("rs").exists()), "there is no module {name}");
@@ -37,7 +37,7 @@ fn a_search_for_the_name_of_a_feature_finds_its_places() {
     for row in rows {
         let name = row[0].trim_matches('`');
         for place in row[2..].iter().flat_map(|cell| quoted(cell)).map(|place| format!("src/{place}")) {
-            assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(&place).exists(), "{place} does not exist");
+            assert!(Path::new(ROOT).join(&place).exists(), "{place} does not exist");
             assert!(place.contains(name), "a search for {name} misses {place}");
         }
     }

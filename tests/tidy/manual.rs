@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+use super::ROOT;
+
 const README_LINES_MAX: usize = 120;
 
 #[test]

@@ -67,7 +67,7 @@ impl RpcClient {
 
     /// The client of a program that is not a node, such as `pbcache ring`. It upgrades to TLS only if the called node asks for that.
     ///
-    /// A node would bypass its `--cluster_tls` with it, so `tests/tidy.rs` confines its callers.
+    /// A node would bypass its `--cluster_tls` with it, so `tests/tidy/` confines its callers.
     pub(in crate::node) fn outside_node(caller: Caller) -> Self {
         Self::new(caller, ClusterTls::of(&Settings::default()))
     }

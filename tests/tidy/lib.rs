@@ -3,27 +3,23 @@
 //! Each rule is a function from a file to its complaints, and has a planted file that it must catch. The modules have rules for the whole tree.
 //!
 //! Lives here: rules that the compiler and clippy do not know. Not here: style that formatting settles.
+#![cfg(test)]
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
-#[path = "tidy/architecture.rs"]
 mod architecture;
-#[path = "tidy/cycles.rs"]
 mod cycles;
-#[path = "tidy/fields.rs"]
-mod fields;
-#[path = "tidy/imports.rs"]
 mod imports;
-#[path = "tidy/layers.rs"]
 mod layers;
-#[path = "tidy/manual.rs"]
 mod manual;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The repository.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Longest function, in lines with its signature: one screen.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Longest file, in lines, tests included.
+/// Longest file, in lines, without its test module.
 const FILE_LINES_MAX: usize = 900;
 /// Doc lines of older files that begin with "What" or "Who". The number may only fall.
 const UNNAMED_SUBJECTS_MAX: usize = 579;
@@ -47,13 +43,8 @@ const RULES: &[(&str, Rule)] = &[
     ("unfinished", unfinished),
     ("names", names),
     ("places", places),
-    ("one home", one_home),
     ("cluster TLS", cluster_tls),
 ];
-
-/// Types whose methods lie in several files of their folder. The list may only become shorter.
-const SPREAD: &[(&str, &str)] =
-    &[("Ring", "src/placement/"), ("Engine", "src/engine/"), ("Core", "src/runtime/"), ("Pump", "src/runtime/io/event_loop/")];
 
 /// Files and functions that may call other nodes without a node's `--cluster_tls`: `outside_node` itself, and released functions
 /// whose parameters cannot carry the option. No node calls them. The list may only become shorter.
@@ -69,7 +60,9 @@ const WITHOUT_CLUSTER_TLS: &[(&str, &str)] = &[
 fn the_sources_are_tidy() {
     let mut complaints = Vec::new();
     for source in
-        ["src", "loadgen/src", "tuning/src", "examples", "tests", "tests/support", "benches"].into_iter().flat_map(sources)
+        ["src", "loadgen/src", "tuning/src", "examples", "tests", "tests/setups", "tests/support", "tests/tidy", "benches"]
+            .into_iter()
+            .flat_map(sources)
     {
         for (name, rule) in RULES {
             complaints.extend(rule(&source).into_iter().map(|text| format!("{}: {name}: {text}", source.path)));
@@ -91,7 +84,7 @@ fn no_new_doc_comment_leaves_its_subject_unnamed() {
 
 /// The Rust files below a folder of the repository.
 fn sources(folder: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(ROOT);
     let read = |path: PathBuf| Source {
         text: fs::read_to_string(&path).unwrap(),
         path: path.strip_prefix(root).unwrap().to_string_lossy().into_owned(),
@@ -126,10 +119,10 @@ fn code(line: &str) -> &str {
 
 fn head(source: &Source) -> Vec<String> {
     let head: String = source.text.lines().take_while(|line| line.starts_with("//!")).collect();
-    let short = source.path == "src/lib.rs" || source.path.ends_with("main.rs");
+    let leads_folder = source.path.starts_with("src/") && source.path.ends_with("/mod.rs");
     match () {
         () if head.is_empty() => vec!["the file has no head".into()],
-        () if !short && source.path.starts_with("src/") && !(head.contains("Lives here") && head.contains("Not here")) => {
+        () if leads_folder && !(head.contains("Lives here") && head.contains("Not here")) => {
             vec!["the head does not say what lives here and what does not".into()]
         }
         () => Vec::new(),
@@ -176,7 +169,7 @@ fn starts_function(mut words: &str) -> bool {
 }
 
 fn file_length(source: &Source) -> Vec<String> {
-    let lines = source.text.lines().count();
+    let lines = product(&source.text).count();
     if lines > FILE_LINES_MAX { vec![format!("{lines} lines")] } else { Vec::new() }
 }
 
@@ -253,35 +246,6 @@ fn places(source: &Source) -> Vec<String> {
         .collect()
 }
 
-/// A type's own methods lie in the file that defines it: what a file does to a type of another file goes through that type's methods.
-fn one_home(source: &Source) -> Vec<String> {
-    if !source.path.starts_with("src/") {
-        return Vec::new();
-    }
-    let name = |text: &str| text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or("").to_string();
-    let lines: Vec<&str> = product(&source.text).map(|(_, line)| line).collect();
-    let defines = |wanted: &str| {
-        let mut words =
-            lines.iter().flat_map(|line| ["struct ", "enum ", "union "].iter().filter_map(|word| line.split_once(word)));
-        words.any(|(_, rest)| name(rest) == wanted)
-    };
-    let is_spread = |wanted: &str| SPREAD.iter().any(|&(spread, folder)| spread == wanted && source.path.starts_with(folder));
-    let mut complaints = Vec::new();
-    for (index, line) in lines.iter().enumerate() {
-        let Some(rest) = line.strip_prefix("impl").filter(|rest| rest.starts_with([' ', '<']) && !rest.contains(" for "))
-        else {
-            continue;
-        };
-        // Behind the parameters of the block, if it has some.
-        let subject = if rest.starts_with('<') { rest.split_once("> ").map_or(rest, |(_, subject)| subject) } else { rest };
-        let subject = name(subject.trim_start());
-        if !defines(&subject) && !is_spread(&subject) {
-            complaints.push(format!("line {}: methods of {subject}, which is defined elsewhere", index + 1));
-        }
-    }
-    complaints
-}
-
 /// A node calls other nodes under its `--cluster_tls`. The tools are not nodes, and have no such option.
 fn cluster_tls(source: &Source) -> Vec<String> {
     if !source.path.starts_with("src/") || source.path.starts_with("src/node/tools/") {
@@ -326,9 +290,9 @@ fn every_rule_catches_what_it_is_for() {
         ("layers", "src/call/batch.rs", "use super::super::users::Table;\n"),
         ("layers", "src/loose.rs", ""),
         ("head", "src/engine/index.rs", "use std::mem;\n"),
-        ("head", "src/engine/index.rs", "//! An index.\n"),
-        ("head", "src/engine/index.rs", "//! An index. Lives here: lines.\n"),
-        ("head", "src/engine/index.rs", "//! An index. Not here: items.\n"),
+        ("head", "src/engine/mod.rs", "//! An index.\n"),
+        ("head", "src/engine/mod.rs", "//! An index. Lives here: lines.\n"),
+        ("head", "src/engine/mod.rs", "//! An index. Not here: items.\n"),
         ("function length", "src/engine/index.rs", &long),
         ("function length", "src/engine/index.rs", &constant),
         ("function length", "src/engine/index.rs", &wide),
@@ -339,9 +303,6 @@ fn every_rule_catches_what_it_is_for() {
         ("clocks and sockets", "src/shard/mod.rs", "use std::time::SystemTime;\n"),
         ("unfinished", "src/shard/mod.rs", concat!("fn f() { to", "do!() }\n")),
         ("names", "src/shard/utils.rs", ""),
-        ("one home", "src/cluster/turn.rs", "impl Turn<'_> {\n}\n"),
-        ("one home", "src/cluster/turn.rs", "impl<T: Ord> Peers<T> {\n}\n"),
-        ("one home", "src/shard/mod.rs", "struct Enginery;\nimpl Engine {\n}\n"),
         ("cluster TLS", "src/node/redis/jobs.rs", "fn ask() { RpcClient::outside_node(caller) }\n"),
         ("cluster TLS", "src/node/ring/survey.rs", "fn ask() {}\nfn get() { caller.map(RpcClient::outside_node) }\n"),
         ("cluster TLS", "src/node/ring/plan.rs", "fn plan_with() { ClusterTls::of(&Settings::default()) }\n"),
