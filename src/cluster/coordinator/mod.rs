@@ -12,7 +12,7 @@
 //!   cross_core   routes keys of other cores               fast_path      coordinates a set as a plain request
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
-//!   plain_gets   these steps, inlined for a plain get     stand_in       leaves requests to an owner that has returned
+//!   plain_gets   these steps, inlined for a plain get
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
@@ -35,14 +35,13 @@ mod pins;
 pub(crate) mod plain_gets;
 pub(super) mod reads;
 pub(super) mod records;
-mod stand_in;
 
 use self::cross_core::Way;
 use self::records::Obstacle;
-use self::stand_in::Next;
 use super::drain::Drain;
 use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
+use super::mistakes::planted;
 use super::near_cache::invalidation;
 use super::replication::fetch::{self, Fetched};
 use super::reply::{self, reject, with_command, with_plain_key};
@@ -464,13 +463,19 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
 }
 
 /// Continues a request that must read its peers once more. If its key has another coordinator by now, routes it again.
+///
+/// An owner that has returned executes writes as soon as it has read the stand-in's replica. A write that the stand-in executed
+/// after that would build on the same version, and one of the two would be lost.
 fn coordinate_or_yield(turn: &mut Turn<'_>, id: OperationId) {
     let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return };
-    let has_moved = !matches!(direct(turn, hash, hops), Direction::Me);
-    match stand_in::decide(turn, id, has_moved) {
-        Next::Coordinate => coordinate(turn, id),
-        Next::Route => advance(turn, id),
-        Next::Wait => try_at_next_tick(turn, id),
+    if matches!(direct(turn, hash, hops), Direction::Me) || planted!(turn.cluster.options, StandInFinishes) {
+        coordinate(turn, id);
+    } else if turn.cluster.operations.withdraw_from(id) {
+        // The later requests on its key were withdrawn with it, so they cannot overtake it.
+        advance(turn, id);
+    } else {
+        // A later request has been executed here, and must end first.
+        try_at_next_tick(turn, id);
     }
 }
 
