@@ -8,13 +8,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pbcache::{Builder, Node, Pending, Reply, Ttl};
+use support::wait::until_ok;
+use support::watchdog;
 
 #[test]
 fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("guest-{}", std::process::id()));
+    watchdog::arm();
     lower_limit_of_files();
     // Where a program has tokio's signals, its first runtime makes a pair of sockets for good.
     drop(tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap());
@@ -25,19 +28,19 @@ fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
         // A later node, with another secret, has not moved the elements of an earlier one's collections.
         nodes.iter().for_each(|node| assert_eq!(call(node, "HGET long field7"), Reply::Bytes(b"value".to_vec())));
         // A thread that ends while it is read shows no signals.
-        until(&settings, self::settings);
+        until_equal(&settings, self::settings);
         assert!(largest_mapping_bytes() >= MEMORY_MB << 19, "the test sees the memory of a node");
 
         let clients: Vec<_> = nodes.iter().map(Node::client).collect();
         drop(nodes);
-        until(&threads, self::threads);
+        until_equal(&threads, self::threads);
         clients.iter().for_each(|client| assert!(client.get("key").wait().is_err()));
         drop(clients);
         // glommio 0.9 never closes one descriptor of each executor.
         descriptors.extend(["anon_inode:[eventfd]"; CORES_COUNT].map(String::from));
         descriptors.sort();
-        until(&descriptors, self::descriptors);
-        until(&true, || largest_mapping_bytes() < MEMORY_MB << 19);
+        until_equal(&descriptors, self::descriptors);
+        until_equal(&true, || largest_mapping_bytes() < MEMORY_MB << 19);
     }
     fs::remove_dir_all(folder).unwrap();
 }
@@ -82,14 +85,12 @@ fn call(node: &Node, command: &str) -> Reply {
 
 /// Repeats a command while a link counts as down, which a core that stands still can bring about. No command here counts twice.
 fn answer<T>(command: &str, send: impl Fn() -> Pending<T>) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        match send().wait() {
-            Ok(answer) => return answer,
-            Err(error) => assert!(error.may_have_been_executed() && Instant::now() < end, "{command:.20}: {error}"),
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until_ok(PATIENCE, || {
+        send().wait().map_err(|error| {
+            assert!(error.may_have_been_executed(), "{command:.20}: {error}");
+            format!("{command:.20}: {error}")
+        })
+    })
 }
 
 /// Below what `--conn_limit` asks for, so that a node would raise it.
@@ -136,12 +137,11 @@ fn largest_mapping_bytes() -> u64 {
 }
 
 #[track_caller]
-fn until<T: PartialEq + std::fmt::Debug>(wanted: &T, look: impl Fn() -> T) {
-    let end = Instant::now() + PATIENCE;
-    while look() != *wanted {
-        assert!(Instant::now() < end, "{:?} instead of {wanted:?}", look());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+fn until_equal<T: PartialEq + std::fmt::Debug>(wanted: &T, look: impl Fn() -> T) {
+    until_ok(PATIENCE, || match look() {
+        found if found == *wanted => Ok(()),
+        found => Err(format!("{found:?} instead of {wanted:?}")),
+    });
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);

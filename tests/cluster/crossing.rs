@@ -2,9 +2,8 @@
 //!
 //! Lives here: that direct reads happen and are fresh, the order of a pipeline, the number of links. Not here: their conditions one by one (`engine::direct`), faults at random (`torture`).
 
-use crate::changes::changing::settled;
-use crate::ring::{Client, Ring};
-use crate::settling::until;
+use support::ring::{Client, Ring};
+use support::wait::until;
 
 const CORES: usize = 4;
 
@@ -53,14 +52,14 @@ fn no_core_reads_a_write_before_it_has_its_copy_or_a_hint() {
     let mut readers: Vec<Client> = (0..2 * CORES).map(|_| ring.connect(0)).collect();
     // A plain set, and a write that is an operation from its start.
     for verb in ["set", "replace"] {
-        settled(&ring, &[0, 1]);
+        ring.settle(&[0, 1]);
         keys.iter().for_each(|key| assert_eq!(writer.set(key), "STORED"));
         let hints_count = |client: &mut Client| -> u64 {
             let created = client.stats("handoff").into_iter().filter(|(name, _)| name.ends_with(":created"));
             created.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
         };
         let (hints_before, direct_before) = (hints_count(&mut writer), read_directly(&mut writer));
-        until("a direct read", || {
+        until(|| {
             readers.iter_mut().for_each(|reader| assert_eq!(reader.get_many(&keys).len(), keys.len()));
             read_directly(&mut writer) > direct_before
         });
@@ -69,7 +68,7 @@ fn no_core_reads_a_write_before_it_has_its_copy_or_a_hint() {
         std::thread::scope(|scope| {
             for reader in &mut readers {
                 scope.spawn(|| {
-                    until("the new value", || reader.get_many(&keys)[0].1 == "new");
+                    until(|| reader.get_many(&keys)[0].1 == "new");
                     assert!(hints_count(reader) > hints_before, "{verb}: read before the other node was given up");
                 });
             }
@@ -108,7 +107,7 @@ fn a_pipeline_keeps_its_order_between_nodes_with_unequal_cores() {
         ring.options_of_all(&["--cores", cores, "--redundancy", "2"]);
         ring.join(0, &[]);
     }
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     send_pipelines(&ring, 3);
 }
 
@@ -119,7 +118,7 @@ fn the_links_of_a_flush_do_not_stay_away_after_a_restart() {
     assert_eq!(client.line("flush_all\r\n"), "OK");
     ring.kill(1);
     ring.restart(1);
-    until("no link is away", || {
+    until(|| {
         let is_settled = client.settled(1) == "yes";
         is_settled && client.stats("peers").iter().all(|(name, value)| !name.ends_with(":links_away") || value == "0")
     });

@@ -5,10 +5,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use support::redis::{Redis, until};
-
-use super::ring::{Ring, value_of};
-use crate::changes::changing::settled;
+use support::redis::Redis;
+use support::ring::{Ring, value_of};
+use support::wait::until;
 
 /// Three joined nodes with two copies, and a folder each.
 struct DurableRing {
@@ -41,7 +40,7 @@ impl DurableRing {
         let mut ring = folders.with_options(0, "2", Ring::found);
         ring.options_of_all(&[]);
         (1..3).for_each(|node| _ = folders.with_options(node, "1", |options| ring.join(0, options)));
-        settled(&ring, &[1, 2]);
+        ring.settle(&[1, 2]);
         Self { ring, folders }
     }
 
@@ -86,7 +85,7 @@ fn all_nodes_are_killed_and_lose_neither_an_answered_write_nor_a_hint() {
     assert!(stats.iter().any(|(name, value)| name.ends_with(":pending") && value != "0"), "{stats:?}");
     nodes.restart(2, "2");
     nodes.restart(1, "1");
-    settled(&nodes.ring, &[0]);
+    nodes.ring.settle(&[0]);
     nodes.ring.kill(0);
     nodes.ring.expect_all(&[2], &keys);
     assert_eq!(nodes.ring.connect(2).get_many(&deleted), []);
@@ -103,7 +102,7 @@ fn a_node_that_returns_with_its_log_is_not_refilled() {
         keys.extend(nodes.fill(&format!("missed{round}:"), 10));
         let before = nodes.streamed(0) + nodes.streamed(1);
         nodes.restart(2, "1");
-        settled(&nodes.ring, &[0]);
+        nodes.ring.settle(&[0]);
         (0..3).map(|node| nodes.streamed(node)).sum::<usize>() - before < 200
     };
     assert!((1..10).any(is_spared), "the node is sent its whole share at every start");
@@ -117,12 +116,12 @@ fn expiring_fields_and_producers_come_through_a_join_hints_and_kills() {
     let client = |nodes: &DurableRing, node| Redis::connect(&nodes.ring.id(node));
     let early = write_fields_and_messages(&mut client(&nodes, 0), "early");
     nodes.folders.with_options(3, "1", |options| nodes.ring.join(0, options));
-    settled(&nodes.ring, &[3, 0]);
+    nodes.ring.settle(&[3, 0]);
     nodes.ring.kill(2);
     let missed = write_fields_and_messages(&mut client(&nodes, 0), "missed");
     (0..2).chain([3]).for_each(|node| nodes.ring.kill(node));
     (0..4).for_each(|node| nodes.restart(node, "1"));
-    settled(&nodes.ring, &[2, 0]);
+    nodes.ring.settle(&[2, 0]);
     nodes.ring.kill(0);
     let mut reader = client(&nodes, 2);
     for Written { key, fields_count, id } in early.into_iter().chain(missed) {
@@ -174,17 +173,17 @@ fn a_removed_node_brings_back_none_of_its_items() {
     nodes.ring.kill(2);
     let (text, code) = nodes.ring.operate(0, &["remove", &nodes.ring.id(2), "--force"]);
     assert_eq!(code, 0, "{text}");
-    settled(&nodes.ring, &[0, 1]);
+    nodes.ring.settle(&[0, 1]);
     let deleted = nodes.delete(keys.split_off(keys.len() / 2));
     // Its own table still calls it a member, so it loads its log.
     nodes.restart(2, "1");
-    super::settling::until("the node is a member again", || {
+    until(|| {
         if nodes.ring.has_ended(2, Duration::ZERO) {
             nodes.restart(2, "1");
         }
         nodes.ring.member(0, 2)["state"] == "normal"
     });
-    settled(&nodes.ring, &[0]);
+    nodes.ring.settle(&[0]);
     nodes.ring.expect_all(&[2], &keys);
     assert_eq!(nodes.ring.connect(2).get_many(&deleted), []);
 }
@@ -195,12 +194,12 @@ fn a_join_goes_on_after_all_nodes_were_killed() {
     let mut keys = nodes.fill("early", 600);
     assert_eq!(nodes.ring.operate(0, &["pace", "1"]).1, 0);
     nodes.folders.with_options(3, "1", |options| nodes.ring.join(0, options));
-    super::settling::until("items move", || nodes.ring.member(0, 3)["items"].as_u64() > Some(0));
+    until(|| nodes.ring.member(0, 3)["items"].as_u64() > Some(0));
     keys.extend(nodes.fill("late", 20));
     (0..4).for_each(|node| nodes.ring.kill(node));
     (0..4).for_each(|node| nodes.restart(node, "1"));
     assert_eq!(nodes.ring.operate(0, &["pace", "0"]).1, 0);
-    settled(&nodes.ring, &[3, 0]);
+    nodes.ring.settle(&[3, 0]);
     assert_eq!(nodes.ring.member(0, 3)["state"], "normal");
     nodes.ring.kill(0);
     nodes.ring.expect_all(&[3], &keys);

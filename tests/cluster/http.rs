@@ -2,7 +2,7 @@
 //!
 //! Lives here: requests that another node executes. Not here: what one node answers (`transcripts`).
 
-use crate::ring::{Client, Ring, value_of};
+use support::ring::{Client, Ring, value_of};
 
 /// An answer: its status, its tag, its value.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use support::mock_upstream::MockUpstream;
-use support::redis::until;
-
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
+use support::wait::until;
 
 fn ring_of(mock: &MockUpstream) -> Ring {
     let upstream = mock.option("u:/timeout_ms=4000/call_ms=60000/stale=100");

@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use super::ring::{Client, Ring};
+use support::ring::{Client, Ring};
+use support::uring;
+
 use crate::redis::collections::{answer, ask, request};
 
 const BIG_COUNT: usize = 6000;
@@ -134,7 +136,7 @@ fn expect_every_kind(client: &mut Client, count: usize) {
 fn every_kind_of_long_answer_is_whole_and_in_order() {
     let lone = |io| (Ring::found(&["--cores", "2", "--io", io]), 1);
     let ring = (Ring::start(3, &["--cores", "2", "--redundancy", "2", "--max_item_size", "4m"]), 3);
-    for (ring, nodes) in [lone("pump"), lone("streams"), ring] {
+    for (ring, nodes) in uring::usable(["pump", "streams"]).into_iter().map(lone).chain([ring]) {
         for count in [1500, 5000] {
             let mut client = ring.connect(0);
             for (command, key) in [("RPUSH", "list"), ("SADD", "set"), ("ZADD", "zset"), ("HSET", "hash")] {

@@ -19,7 +19,6 @@ mod partition;
 mod records;
 mod redis;
 mod releases;
-mod ring;
 mod settling;
 mod strangers;
 mod tls;
@@ -29,7 +28,8 @@ mod users;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ring::{Client, Ring, value_of};
+use support::ring::{Client, Ring, value_of};
+use support::wait::{until, within};
 
 /// Every key set on one node reads on every other, whichever door is used.
 fn any_node_answers(nodes: usize, options: &[&str]) {
@@ -136,10 +136,8 @@ fn a_command_is_told_and_counted_once_in_the_ring() {
     for number in 0..SETS {
         assert_eq!(clients[0].set(&format!("told:{number}")), "STORED");
     }
-    let start = Instant::now();
-    while sum(&mut clients, "log_watcher_sent") < SETS {
-        assert!(start.elapsed() < Duration::from_secs(20), "{} lines", sum(&mut clients, "log_watcher_sent"));
-    }
+    let are_sent = within(Duration::from_secs(20), || sum(&mut clients, "log_watcher_sent") >= SETS);
+    assert!(are_sent, "{} lines", sum(&mut clients, "log_watcher_sent"));
     let mut keys = std::collections::BTreeSet::new();
     for (node, watcher) in watchers.iter_mut().enumerate() {
         for _ in 0..clients[node].stat("", "log_watcher_sent").parse::<usize>().unwrap() {
@@ -188,9 +186,7 @@ fn two_copies_outlive_a_node_and_then_another() {
     let writer = std::thread::scope(|scope| {
         let (ring, stop, stored) = (&ring, &stop, &stored);
         let writer = scope.spawn(move || write_until(ring, &[0, 1], "a", (stop, stored)));
-        while stored.load(Ordering::Relaxed) < 500 && !writer.is_finished() {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until(|| stored.load(Ordering::Relaxed) >= 500 || writer.is_finished());
         ring.kill(2);
         killed = Instant::now();
         // Longer than errors may come.

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use pbcache::upstream::{Change, Failure, Loaded, Written};
 use pbcache::{Builder, Doors, Error, Job, JobOptions, JobResult, Near, Node, Ttl, Upstream};
-
-use crate::ring::Client;
+use support::ring::Client;
+use support::wait::until;
 
 /// Commands that change the key `@` with the tag `#`, which is `1` before, or absent if they begin with `!`. The last line of each reply begins as told.
 const CHANGES: &[(&str, &str)] = &[
@@ -59,15 +59,6 @@ fn join(builder: Builder, seed: &Node) -> Node {
     let node = builder.join(seed.address()).start().unwrap();
     node.ready().wait().unwrap();
     node
-}
-
-#[track_caller]
-pub fn until(mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < end, "waited in vain");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 /// A read's result if it was a hit.

@@ -3,9 +3,7 @@
 //! Lives here: that all are answered, in order and without an error. Not here: the rate (`docs/performance.md`).
 
 use pbcache::limits::PEER_OPERATIONS_MAX;
-
-use crate::changes::changing::settled;
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
 
 /// The requests of each client.
 const DEPTH: usize = 250;
@@ -19,7 +17,7 @@ struct Exchange {
 /// Sends a pipeline from each of many clients of both nodes before any is read, and checks all replies.
 fn overload(cores: &str, requests_count: usize, exchange: impl Fn(usize, usize) -> Exchange) {
     let ring = Ring::start(2, &["--redundancy", "2", "--memory_size", "256", "--cores", cores]);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     let mut clients: Vec<Client> = (0..requests_count / DEPTH).map(|number| ring.connect(number % 2)).collect();
     let pipeline = |number| (0..DEPTH).map(|index| exchange(number, index).request).collect::<String>();
     let pipelines: Vec<String> = (0..clients.len()).map(pipeline).collect();

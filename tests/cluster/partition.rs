@@ -6,19 +6,21 @@
 //!                             +-------- veth ---- namespace of node 2   10.99.0.3
 //! ```
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::io::{BufRead, Write};
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use support::node::{Node, program};
+use support::process::Process;
+use support::ring::PORT;
 use support::skip;
-
-use super::ring::PORT;
 
 /// Namespaces that are taken down again whatever happens.
 struct Net {
     prefix: String,
     nodes: usize,
-    children: Vec<Child>,
+    children: Vec<Node>,
 }
 
 fn ip(words: &str) -> Result<(), String> {
@@ -55,7 +57,7 @@ impl Net {
 
     fn start(&mut self, node: usize) -> Result<(), String> {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.name(node), env!("CARGO_BIN_EXE_pbcache")]);
+        command.args(["netns", "exec", &self.name(node), program()]);
         command.args([
             "--cores",
             "1",
@@ -71,16 +73,9 @@ impl Net {
         for other in 0..self.nodes {
             command.args(["--ringnode", &format!("{}:{PORT}", address(other))]);
         }
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(|error| error.to_string())?;
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).map_err(|error| error.to_string())?;
-        self.children.push(child);
-        if line.is_empty() { Err("the node does not start in a namespace".into()) } else { Ok(()) }
+        command.stdin(Stdio::null()).stderr(Stdio::piped());
+        self.children.push(Node::try_spawn(command, SocketAddr::new(address(node).parse().unwrap(), PORT))?);
+        Ok(())
     }
 
     /// Cuts a node off, or lets it in again. Nobody is told.
@@ -104,9 +99,9 @@ impl Net {
             &address(node),
             &PORT.to_string(),
         ]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()));
         child.stdin.take().unwrap().write_all(format!("{text}quit\r\n").as_bytes()).unwrap();
-        String::from_utf8_lossy(&child.wait_with_output().unwrap().stdout).into_owned()
+        String::from_utf8_lossy(&child.output().stdout).into_owned()
     }
 }
 
@@ -116,10 +111,7 @@ fn address(node: usize) -> String {
 
 impl Drop for Net {
     fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.children.clear();
         (0..=self.nodes).for_each(|node| _ = ip(&format!("netns del {}", self.name(node))));
     }
 }

@@ -3,8 +3,7 @@
 //! Lives here: what needs connections. Not here: faults (`simulation::records`).
 
 use support::redis::Redis;
-
-use super::ring::Ring;
+use support::ring::Ring;
 
 #[test]
 fn a_record_is_served_and_deleted_at_any_node() {

@@ -2,15 +2,18 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pbcache::peer::handshake::{Connecting, Identity, Local, MAGIC, NONCE_BYTES, Progress};
 use socket2::{Domain, Socket, Type};
+use support::node::program;
+use support::ports::free_port;
+use support::process::Process;
 use support::random::Random;
-
-use super::ring::{self, Client, PORT, Ring, value_of};
+use support::ring::{self, Client, PORT, Ring, value_of};
+use support::uring;
 
 /// Two nodes with options of their own; what the first says of the second after it needed it.
 fn trouble(first: &[&str], second: &[&str]) -> String {
@@ -20,17 +23,12 @@ fn trouble(first: &[&str], second: &[&str]) -> String {
         addresses.iter().for_each(|address| all.extend(["--ringnode".into(), format!("{address}:{PORT}")]));
         all
     };
-    let mut children =
-        [ring::start(&addresses[0], &options(first)).unwrap(), ring::start(&addresses[1], &options(second)).unwrap()];
+    let _nodes = [ring::start(&addresses[0], &options(first)).unwrap(), ring::start(&addresses[1], &options(second)).unwrap()];
     let mut client = Client::new(TcpStream::connect(format!("{}:{PORT}", addresses[0])).unwrap());
     // Whoever owns it: this node must ask the other one, and goes on alone.
     let answer = client.set("key");
     let index = client.stats("peers").iter().find(|(name, _)| name.ends_with(":trouble")).map(|(_, value)| value.clone());
     let read = client.get("key");
-    children.iter_mut().for_each(|child| {
-        let _ = child.kill();
-        let _ = child.wait();
-    });
     assert_eq!((answer.as_str(), read), ("STORED", Some(value_of("key"))), "a node alone still serves");
     index.unwrap()
 }
@@ -73,20 +71,18 @@ fn a_wrong_secret_is_refused_and_the_right_one_is_not() {
 fn a_name_that_does_not_resolve_is_told_and_tried_again() {
     let address = ring::addresses(1).remove(0);
     let options = ["--ringnode", "no-such-node.invalid", "--ringnode", &format!("{address}:{PORT}")].map(String::from);
-    let mut child = ring::start(&address, &options).unwrap();
+    let _node = ring::start(&address, &options).unwrap();
     let mut client = Client::new(TcpStream::connect(format!("{address}:{PORT}")).unwrap());
     for number in 0..50 {
         assert_eq!(client.set(&format!("k{number}")), "STORED");
     }
     assert!(client.stats("peers").iter().any(|(_, value)| value.contains("does not resolve")));
-    let _ = child.kill();
-    let _ = child.wait();
 }
 
 #[test]
 fn it_must_be_clear_which_node_this_is() {
     let options = ["--port", "21499", "--ringnode", "192.0.2.1", "--ringnode", "192.0.2.2"].map(String::from);
-    let said = ring::start("0.0.0.0", &options).map(|mut child| child.kill()).unwrap_err();
+    let said = ring::start("0.0.0.0", &options).unwrap_err();
     assert!(said.contains("--advertise HOST:PORT"), "{said}");
 }
 
@@ -148,7 +144,7 @@ fn strangers_by_address_are_not_even_heard() {
         ring::start(&addresses[index], &options).unwrap()
     };
     // The second admits only what nobody here has as source address; clients of the first are served all the same.
-    let mut children = [node(0, "127.0.0.0/8"), node(1, "10.1.2.3")];
+    let _nodes = [node(0, "127.0.0.0/8"), node(1, "10.1.2.3")];
     let mut client = Client::new(TcpStream::connect(format!("{}:{PORT}", addresses[0])).unwrap());
     for number in 0..20 {
         assert_eq!(client.set(&format!("k{number}")), "STORED");
@@ -166,10 +162,6 @@ fn strangers_by_address_are_not_even_heard() {
     // So the first has never shaken hands with it.
     let known: Vec<_> = client.stats("peers").into_iter().filter(|(name, _)| name.ends_with(":cores")).collect();
     assert!(known.len() == 1 && known[0].1 == "unknown", "{known:?}");
-    children.iter_mut().for_each(|child| {
-        let _ = child.kill();
-        let _ = child.wait();
-    });
 }
 
 /// Shakes hands with a node as another node would: from an address of the ring.
@@ -285,16 +277,6 @@ fn a_peer_that_sends_garbage_frames_or_half_a_frame_hurts_nobody() {
     is_shown_out(Client::new(half), &mut good);
 }
 
-/// A process that ends with the test, whatever its outcome.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The lines of a stream, each of them awaited for a bounded time.
 fn lines_of(stream: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, lines) = channel();
@@ -311,7 +293,7 @@ fn a_node_that_is_away_and_one_that_is_back_are_logged() {
     let addresses = ring::addresses(2);
     let options: Vec<String> =
         addresses.iter().flat_map(|address| ["--ringnode".into(), format!("{address}:{PORT}")]).collect();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(program());
     command
         .args([
             "--ip",
@@ -325,9 +307,10 @@ fn a_node_that_is_away_and_one_that_is_back_are_logged() {
             "0",
         ])
         .args(&options);
-    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut node = Process(child);
-    let (said, log) = (lines_of(node.0.stdout.take().unwrap()), lines_of(node.0.stderr.take().unwrap()));
+    // The fallback to epoll would be one more line.
+    command.args(uring::is_refused().then_some("--io=epoll"));
+    let mut node = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let (said, log) = (lines_of(node.stdout.take().unwrap()), lines_of(node.stderr.take().unwrap()));
     assert!(said.recv_timeout(LINE_WAIT).unwrap().contains("listens"));
     let mut client = Client::new(TcpStream::connect(format!("{}:{PORT}", addresses[0])).unwrap());
     // Some of the keys are the other node's: it is needed, and is not there.
@@ -339,7 +322,7 @@ fn a_node_that_is_away_and_one_that_is_back_are_logged() {
     let line = log.recv_timeout(LINE_WAIT).unwrap();
     assert!(line.contains(&format!("member {}:{PORT} is unreachable: ", addresses[1])), "{line}");
 
-    let _other = Process(ring::start(&addresses[1], &options).unwrap());
+    let _other = ring::start(&addresses[1], &options).unwrap();
     let start = Instant::now();
     let line = loop {
         (0..8).for_each(|number| _ = client.set(&format!("key{number}")));
@@ -355,11 +338,12 @@ fn a_node_that_is_away_and_one_that_is_back_are_logged() {
 #[test]
 fn a_ring_on_this_machine_says_which_node_speaks() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tuning/local-ring.sh");
-    let port = 10_000 + std::process::id() % 20_000;
+    let port = free_port();
     let mut command = Command::new("bash");
-    command.args([script, "2", "--redundancy", "2"]).env("PBCACHE", env!("CARGO_BIN_EXE_pbcache"));
+    command.args([script, "2", "--redundancy", "2"]).env("PBCACHE", program());
     command.env("RING_PORT", port.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.spawn().unwrap();
+    // Not a `Process`: a killed script would leave its nodes running.
+    let mut child = command.spawn().expect("bash starts");
     let lines = lines_of(child.stdout.take().unwrap());
     // Its end is the end of the ring, also where this test fails.
     let input = child.stdin.take();

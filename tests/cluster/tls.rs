@@ -5,15 +5,16 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::process::Child;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pbcache::peer::handshake::{Accepting, Connecting, Identity, Local, NONCE_BYTES, Progress, key_of};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
-
-use crate::ring::{self, Client, PORT, Ring};
+use support::node::program;
+use support::process::Process;
+use support::ring::{self, Client, PORT, Ring};
+use support::wait::until;
 
 const SECRET: &str = "the secret of a ring that speaks TLS";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -35,14 +36,6 @@ impl SecretFile {
 impl Drop for SecretFile {
     fn drop(&mut self) {
         _ = std::fs::remove_file(&self.0);
-    }
-}
-
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
@@ -70,16 +63,6 @@ fn relay(node: &str, seen: &Arc<Mutex<Vec<u8>>>) -> String {
     address
 }
 
-/// Asks until the answer is this one: on a loaded machine a link may take several tries.
-#[track_caller]
-pub fn until(mut is_so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < PATIENCE, "the condition did not come true");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Whether a relay can read a short value, a large one, a message of a channel, and the answer to `pbcache ring`.
 fn readable(options: [&[&str]; 2], secret: &SecretFile) -> [bool; 4] {
     let (addresses, seen) = (ring::addresses(2), Arc::default());
@@ -87,7 +70,7 @@ fn readable(options: [&[&str]; 2], secret: &SecretFile) -> [bool; 4] {
     let start = |node: usize| {
         let own = ["--cores", "2", "--admin_port", "0", "--advertise", &relays[node], "--ringnode", &relays.join(",")];
         let words: Vec<_> = [&own, &secret.option()[..], options[node]].concat().into_iter().map(String::from).collect();
-        Process(ring::start(&addresses[node], &words).unwrap())
+        ring::start(&addresses[node], &words).unwrap()
     };
     let _nodes = [start(0), start(1)];
     let connect = |node: usize| Client::new(TcpStream::connect((addresses[node].as_str(), PORT)).unwrap());
@@ -223,7 +206,7 @@ fn the_trial_of_a_quoted_secret_uses_tls() {
     let secret = SecretFile::new("quoted");
     std::fs::write(&secret.0, format!("\"{SECRET}\"")).unwrap();
     let seed = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut node = std::process::Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut node = std::process::Command::new(program());
     node.args([
         "--ip",
         &ring::addresses(1)[0],
@@ -235,7 +218,7 @@ fn the_trial_of_a_quoted_secret_uses_tls() {
         "0",
         "--cluster_tls",
     ]);
-    let _node = Process(node.args(secret.option()).args(["--join", &seed.local_addr().unwrap().to_string()]).spawn().unwrap());
+    let _node = Process::spawn(node.args(secret.option()).args(["--join", &seed.local_addr().unwrap().to_string()]));
     seed.set_nonblocking(true).unwrap();
     let mut caller = None;
     until(|| {

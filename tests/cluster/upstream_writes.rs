@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use support::mock_upstream::MockUpstream;
-
-use crate::changes::changing::settled;
-use crate::ring::{Client, Ring, value_of};
-use crate::tls::until;
+use support::ring::{Client, Ring, value_of};
+use support::wait::until;
 
 const KEYS_COUNT: usize = 60;
 
@@ -109,17 +107,17 @@ fn writes_behind_outlive_a_join_a_leave_and_a_kill() {
     let rule = source.option("u:/threads=1/timeout_ms=20/call_ms=600000/write=behind");
     let mut ring = Ring::found(&["--cores", "1", "--redundancy", "2", "--upstream", &rule]);
     ring.join(0, &[]);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     write_all(&ring, 0, &source, "a");
     for node in 2..4 {
         ring.join(0, &["--cores", "2"]);
-        settled(&ring, &[0, 1, node]);
+        ring.settle(&[0, 1, node]);
     }
     write_all(&ring, 2, &source, "b");
     assert_eq!(ring.operate(1, &["leave", &ring.id(0), "--force"]).1, 0);
     until(|| ring.member(1, 0)["state"] == "left");
     ring.kill(0);
-    settled(&ring, &[1, 2, 3]);
+    ring.settle(&[1, 2, 3]);
     ring.kill(1);
     assert!(!has_all(&source, "a"));
     source.open_gate();

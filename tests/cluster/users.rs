@@ -5,9 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use support::redis::until;
-
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
+use support::wait::until;
 
 fn logged_in(ring: &Ring, node: usize, credentials: &str) -> Client {
     let mut client = ring.connect(node);

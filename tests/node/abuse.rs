@@ -7,9 +7,12 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use support::node::{Client, Node, command};
+use support::ports::free_port;
+use support::process::{Process, run_alone};
 use support::random::Random;
-
-use crate::server::{Client, Server, command, free_port};
+use support::uring;
+use support::wait::until_ok;
 
 /// A value of this length whose bytes tell where they belong.
 fn value(length: usize) -> Vec<u8> {
@@ -32,7 +35,7 @@ fn hit(key: &str, value: &[u8]) -> Vec<u8> {
 
 #[test]
 fn requests_cut_at_every_byte_are_answered_as_whole_ones() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let request = b"set cut 7 0 5\r\nhello\r\nget cut\r\ngets nope other\r\nincr cut 1\r\nmg cut v\r\ndelete cut\r\n";
     let reply = b"STORED\r\nVALUE cut 7 5\r\nhello\r\nEND\r\nEND\r\n\
         CLIENT_ERROR cannot increment or decrement non-numeric value\r\nVA 5\r\nhello\r\nDELETED\r\n";
@@ -52,10 +55,10 @@ fn log_lines_that_nobody_reads_stop_no_core() {
     let port = free_port();
     let list = format!("127.0.0.1:{port}");
     let mut command = command(port, &["--cores", "1", "--ringnode", &list, "--ringnode", "127.0.0.1:1/id=away"]);
-    let mut child = command.spawn().unwrap();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut child = Process::spawn(&mut command);
+    child.first_line();
     let errors = child.stderr.take().unwrap();
-    let mut server = Server { child, port };
+    let mut server = Node::new(child, port);
     // Each is a line, and more than a pipe takes.
     for _ in 0..1500 {
         let mut stranger = TcpStream::connect(server.address()).unwrap();
@@ -82,7 +85,7 @@ fn log_lines_that_nobody_reads_stop_no_core() {
 
 #[test]
 fn one_byte_at_a_time_is_a_request_all_the_same() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut client = server.connect();
     for byte in set("slow", b"hello") {
         client.send([byte]);
@@ -92,7 +95,7 @@ fn one_byte_at_a_time_is_a_request_all_the_same() {
 
 #[test]
 fn a_line_without_end_is_refused_and_closed() {
-    let mut server = Server::start(&["--cores", "1"]);
+    let mut server = Node::start(&["--cores", "1"]);
     let mut client = server.connect();
     let line = vec![b'x'; 1 << 20];
     // The node may close before it has taken everything.
@@ -105,7 +108,7 @@ fn a_line_without_end_is_refused_and_closed() {
 
 #[test]
 fn an_endless_multi_get_takes_bounded_memory() {
-    let mut server = Server::start(&["--cores", "1"]);
+    let mut server = Node::start(&["--cores", "1"]);
     let before = server.resident_bytes();
     let mut client = server.connect();
     client.send("get ");
@@ -120,7 +123,7 @@ fn an_endless_multi_get_takes_bounded_memory() {
 /// The client, like pymemcache, reads nothing before it has sent everything.
 #[test]
 fn a_get_of_2_mb_of_keys_is_answered() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut client, key) = (server.connect(), "k".repeat(250));
     client.ask(set(&key, &value(2000)), "STORED\r\n");
     client.send(format!("get{}\r\n", format!(" {key}").repeat(8000)));
@@ -131,7 +134,7 @@ fn a_get_of_2_mb_of_keys_is_answered() {
 
 #[test]
 fn many_long_lines_at_once_are_refused_before_they_fill_the_memory() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "64"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "64"]);
     let before = server.resident_bytes();
     let line = format!("get {}", "key ".repeat(200_000));
     let mut clients: Vec<_> = (0..40).map(|_| server.connect()).collect();
@@ -158,7 +161,7 @@ fn many_long_lines_at_once_are_refused_before_they_fill_the_memory() {
 
 #[test]
 fn values_over_the_limit_are_swallowed_and_the_connection_goes_on() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = server.connect();
     client.ask(set("big", b"old"), "STORED\r\n");
     client.ask(set("big", &value((1 << 20) + 1)), "SERVER_ERROR object too large for cache\r\n");
@@ -169,7 +172,7 @@ fn values_over_the_limit_are_swallowed_and_the_connection_goes_on() {
 
 #[test]
 fn large_values_travel_whole_in_both_directions() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "256", "--max_item_size", "32m"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "256", "--max_item_size", "32m"]);
     let mut client = server.connect();
     for length in [1, 16_383, 16_384, 16_385, 65_536, 100_000, 1 << 20, 20 << 20] {
         for key in ["one", "two", "three", "four"] {
@@ -193,8 +196,8 @@ fn large_values_travel_whole_in_both_directions() {
 #[test]
 fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
     // Streams keep 16 KiB to read into and their output for every connection.
-    for (engine, allowance) in [("pump", 16 << 20), ("epoll", 16 << 20), ("streams", 24 << 20)] {
-        let server = Server::start(&["--cores", "2", "--memory_size", "64", "--io", engine]);
+    for (engine, allowance) in uring::usable([("pump", 16 << 20), ("epoll", 16 << 20), ("streams", 24 << 20)]) {
+        let server = Node::start(&["--cores", "2", "--memory_size", "64", "--io", engine]);
         let mut client = server.connect();
         client.ask(set("k", &value(10_000)), "STORED\r\n");
         client.ask(set("large", &value(500_000)), "STORED\r\n");
@@ -225,8 +228,8 @@ fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
 
 #[test]
 fn half_closed_sockets_get_their_answers() {
-    for engine in ["pump", "epoll", "streams"] {
-        let server = Server::start(&["--cores", "2", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let server = Node::start(&["--cores", "2", "--io", engine]);
         let mut client = server.connect();
         let requests = (0..100).map(|i| format!("get key{i}\r\n")).collect::<String>();
         client.send(set("key7", b"seven"));
@@ -241,7 +244,7 @@ fn half_closed_sockets_get_their_answers() {
 
 #[test]
 fn a_client_that_dies_in_the_middle_of_a_set_leaves_the_old_value() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = server.connect();
     for length in [100, 500_000] {
         client.ask(set("torn", b"old"), "STORED\r\n");
@@ -249,14 +252,14 @@ fn a_client_that_dies_in_the_middle_of_a_set_leaves_the_old_value() {
         let mut victim = server.connect();
         victim.send(&request[..request.len() / 2]);
         drop(victim);
-        client.await_stat("curr_connections", "1");
+        await_stat(&mut client, "curr_connections", "1");
         client.ask("get torn\r\n", hit("torn", b"old"));
     }
 }
 
 #[test]
 fn binary_garbage_behind_valid_requests_ends_in_an_error_not_in_the_process() {
-    let mut server = Server::start(&["--cores", "2"]);
+    let mut server = Node::start(&["--cores", "2"]);
     let mut random = Random(0x1234_5678_9abc_def0);
     for round in 0..200 {
         let mut stream = TcpStream::connect(server.address()).unwrap();
@@ -277,7 +280,7 @@ fn binary_garbage_behind_valid_requests_ends_in_an_error_not_in_the_process() {
 
 #[test]
 fn connections_past_the_limit_are_told_so_and_counted() {
-    let server = Server::start(&["--cores", "2", "--conn_limit", "10"]);
+    let server = Node::start(&["--cores", "2", "--conn_limit", "10"]);
     let mut clients: Vec<_> = (0..10).map(|_| server.connect()).collect();
     clients.iter_mut().for_each(|client| client.ask("version\r\n", "VERSION "));
     for _ in 0..5 {
@@ -285,33 +288,30 @@ fn connections_past_the_limit_are_told_so_and_counted() {
         assert_eq!(String::from_utf8_lossy(&reply), "ERROR Too many open connections\r\n");
     }
     let mut first = clients.remove(0);
-    first.lines_until_version();
+    first.line();
     assert_eq!(first.stat("", "rejected_connections"), "5");
     drop(clients);
-    first.await_stat("curr_connections", "1");
+    await_stat(&mut first, "curr_connections", "1");
     server.connect().ask("version\r\n", "VERSION ");
 }
 
-impl Client<TcpStream> {
-    /// Waits until a statistic has this value.
-    fn await_stat(&mut self, name: &str, value: &str) {
-        let start = Instant::now();
-        while self.stat("", name) != value {
-            assert!(start.elapsed() < Duration::from_secs(20), "{name} is {}, not {value}", self.stat("", name));
-            std::thread::yield_now();
-        }
-    }
-
-    /// Reads the rest of a version line.
-    fn lines_until_version(&mut self) {
-        let mut byte = [0];
-        while self.stream.read(&mut byte).unwrap() == 1 && byte[0] != b'\n' {}
-    }
+/// Waits until a figure of `stats` has this value.
+#[track_caller]
+fn await_stat(client: &mut Client, name: &str, value: &str) {
+    until_ok(Duration::from_secs(20), || match client.stat("", name) {
+        found if found == value => Ok(()),
+        found => Err(format!("{name} is {found}, not {value}")),
+    });
 }
 
 #[test]
 fn ten_thousand_connections_are_served() {
-    let server = Server::start(&["--cores", "2", "--conn_limit", "11000"]);
+    // The connections may take all descriptors of the process.
+    run_alone("abuse::ten_thousand_connections_are_served", serve_ten_thousand_connections);
+}
+
+fn serve_ten_thousand_connections() {
+    let server = Node::start(&["--cores", "2", "--conn_limit", "11000"]);
     let mut clients = Vec::new();
     for index in 0..10_000 {
         match TcpStream::connect(server.address()) {
@@ -333,7 +333,7 @@ fn ten_thousand_connections_are_served() {
 
 #[test]
 fn strangers_are_closed_before_a_byte_is_read() {
-    let server = Server::start(&["--cores", "1", "--incoming_ip", "10.0.0.0/8"]);
+    let server = Node::start(&["--cores", "1", "--incoming_ip", "10.0.0.0/8"]);
     let mut client = server.connect();
     let _ = client.stream.write_all(b"version\r\n");
     assert_eq!(client.read_to_end(), b"");

@@ -14,9 +14,12 @@ use std::time::{Duration, SystemTime};
 
 use pbcache::upstream::{Change, Failure, Loaded, Upstream, Written};
 use pbcache::{Builder, Client, Doors, Error, Node, Pending, Reply, Ttl};
+use support::node;
+use support::process::RunToEnd;
+use support::uring;
+use support::wait::until;
 
-use crate::disk::folder::{PATIENCE, Site, until};
-use crate::server;
+use crate::disk::folder::{PATIENCE, Site};
 
 const FOREVER: Ttl = Ttl::FOREVER;
 
@@ -24,8 +27,8 @@ fn listening() -> Builder {
     Node::builder().listen("127.0.0.1:0")
 }
 
-fn connect(node: &Node) -> server::Client {
-    let client = server::Client::new(TcpStream::connect(node.address().unwrap()).unwrap());
+fn connect(node: &Node) -> node::Client {
+    let client = node::Client::new(TcpStream::connect(node.address().unwrap()).unwrap());
     client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
     client
 }
@@ -68,7 +71,7 @@ fn patiently<T>(mut send: impl FnMut() -> Pending<T>) -> T {
 
 #[test]
 fn items_are_stored_compared_counted_and_deleted() {
-    for (cores, io) in [(1, "auto"), (3, "auto"), (2, "streams")] {
+    for (cores, io) in uring::usable([(1, "auto"), (3, "auto"), (2, "streams")]) {
         let node = Node::builder().cores(cores).option("io", io).start().unwrap();
         let cache = node.client();
         assert_eq!((node.address(), node.ready().wait()), (None, Ok(())));
@@ -487,8 +490,10 @@ fn a_pause_holds_writes_and_lets_reads_pass() {
 fn answers_wait_for_the_disk() {
     let Some(switches) = std::env::var_os("PBCACHE_DISK_SWITCHES").map(std::path::PathBuf::from) else {
         let (site, mut child) = (Site::new(), Command::new(std::env::current_exe().unwrap()));
-        let child = child.args(["--exact", "embedded::answers_wait_for_the_disk"]).env("PBCACHE_DISK_SWITCHES", &site.root);
-        let output = child.output().unwrap();
+        let child = child
+            .args(["--exact", "--include-ignored", "embedded::answers_wait_for_the_disk"])
+            .env("PBCACHE_DISK_SWITCHES", &site.root);
+        let output = child.run_to_end();
         return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
     };
     let start = || Node::builder().option("data_dir", switches.join("data").display()).option("durability", "always").start();

@@ -6,7 +6,9 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::server::{Client, Server};
+use support::node::{Client, Node};
+use support::uring;
+use support::wait::within;
 
 const GET: &str = "GET /k HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -19,7 +21,7 @@ fn read_to_the_end(client: &mut Client) -> (String, bool) {
 
 /// A refused client that goes on sending gets its answer, and then an end.
 fn a_refused_client_reads_its_answer(engine: &str) {
-    let server = Server::start(&["--cores", "1", "--io", engine]);
+    let server = Node::start(&["--cores", "1", "--io", engine]);
     for sent in [0, 1000, 40_000] {
         let mut client = server.connect();
         client.send("PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999999\r\n\r\n");
@@ -62,13 +64,12 @@ fn a_refused_client_reads_its_answer(engine: &str) {
 
 #[test]
 fn a_refused_client_reads_its_answer_before_the_end() {
-    a_refused_client_reads_its_answer("pump");
-    a_refused_client_reads_its_answer("streams");
+    uring::usable(["pump", "streams"]).into_iter().for_each(a_refused_client_reads_its_answer);
 }
 
 /// Slow clients of all kinds at once, beside one that is not.
 fn slow_clients_are_told_so(engine: &str) {
-    let server = Server::start(&["--cores", "1", "--io", engine]);
+    let server = Node::start(&["--cores", "1", "--io", engine]);
     let mut slow: Vec<(Client, &[u8])> = [
         &b"G"[..],
         b"GET /k HTTP/1.1\r\nHost: a\r\nX: ",
@@ -105,7 +106,7 @@ fn slow_clients_are_told_so(engine: &str) {
 #[test]
 fn slow_clients_are_told_so_and_closed() {
     std::thread::scope(|scope| {
-        for engine in ["pump", "epoll", "streams"] {
+        for engine in uring::usable(["pump", "epoll", "streams"]) {
             scope.spawn(move || slow_clients_are_told_so(engine));
         }
     });
@@ -114,7 +115,7 @@ fn slow_clients_are_told_so_and_closed() {
 #[test]
 fn half_open_requests_by_the_thousand_take_bounded_memory() {
     const COUNT: usize = 10_000;
-    let server = Server::start(&["--cores", "1", "--memory_size", "64", "--conn_limit", "11000"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "64", "--conn_limit", "11000"]);
     let before = server.resident_bytes();
     // Short heads are all waited for; of long ones as many as the core may hold, and the others are told.
     for (head_bytes, refused) in [(300, 0..1), (16_000, 1000..COUNT)] {
@@ -143,7 +144,7 @@ fn half_open_requests_by_the_thousand_take_bounded_memory() {
 /// Chunks do not tell how long a body becomes: what all of them hold is bounded, and who goes on is told.
 #[test]
 fn bodies_in_chunks_share_a_bound() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "2m"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "2m"]);
     let mut refused = 0;
     let mut open = Vec::new();
     // The bound is 8 MB and twice the largest item; these bodies take 18 MB.
@@ -163,7 +164,7 @@ fn bodies_in_chunks_share_a_bound() {
 
 #[test]
 fn a_connection_moves_to_the_core_of_its_keys_and_speaks_http_there() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut clients: Vec<_> = (0..8).map(|_| server.connect()).collect();
     for (index, client) in clients.iter_mut().enumerate() {
         client.send(format!("PUT /{{t{index}}} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nhello"));
@@ -195,8 +196,8 @@ fn answered(client: &mut Client, request: &str) -> String {
 
 #[test]
 fn while_a_node_is_about_to_end_connections_end_behind_their_next_answer() {
-    for engine in ["auto", "streams"] {
-        let mut server = Server::start(&["--cores", "2", "--drain_delay", "600", "--io", engine]);
+    for engine in uring::usable(["auto", "streams"]) {
+        let mut server = Node::start(&["--cores", "2", "--drain_delay", "600", "--io", engine]);
         let mut text = server.connect();
         text.ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
@@ -207,11 +208,9 @@ fn while_a_node_is_about_to_end_connections_end_behind_their_next_answer() {
         }
         assert!(answered(&mut server.connect(), &get("/_/readyz")).starts_with("HTTP/1.1 200"));
         server.signal(libc::SIGTERM);
-        let is_told = |server: &Server| answered(&mut server.connect(), &get("/_/readyz")).starts_with("HTTP/1.1 503");
-        let end = Instant::now() + Duration::from_secs(20);
-        while !is_told(&server) {
-            assert!(Instant::now() < end, "{engine}: never not ready");
-        }
+        let is_told = |server: &Node| answered(&mut server.connect(), &get("/_/readyz")).starts_with("HTTP/1.1 503");
+        let is_unready = within(Duration::from_secs(20), || is_told(&server));
+        assert!(is_unready, "{engine}: never not ready");
         let answer = answered(&mut server.connect(), &get("/_/readyz"));
         assert!(answer.contains("the node is about to end") && answer.contains("Connection: close"), "{engine}: {answer}");
         assert!(answered(&mut server.connect(), &get("/_/healthz")).starts_with("HTTP/1.1 200"), "{engine}");

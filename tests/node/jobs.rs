@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use pbcache::upstream::{Failure, Loaded, Upstream};
 use pbcache::{Builder, Client, Doors, Error, Job, JobOptions, JobResult, JobValue, Node, Pending, Reply, Ttl};
+use support::node;
+use support::wait::until;
 
-use crate::disk::folder::{PATIENCE, Site, until};
-use crate::server;
+use crate::disk::folder::{PATIENCE, Site};
 
 /// Adds its argument to a counter.
 fn add(job: &mut Job<'_>) -> JobResult {
@@ -58,8 +59,8 @@ fn listening() -> Builder {
     Node::builder().listen("127.0.0.1:0").doors(Doors::All)
 }
 
-fn connect(node: &Node) -> server::Client {
-    let client = server::Client::new(TcpStream::connect(node.address().unwrap()).unwrap());
+fn connect(node: &Node) -> node::Client {
+    let client = node::Client::new(TcpStream::connect(node.address().unwrap()).unwrap());
     client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
     client
 }

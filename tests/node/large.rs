@@ -7,9 +7,8 @@ use std::net::Shutdown;
 use std::thread;
 use std::time::Duration;
 
+use support::node::{Client, Node};
 use support::random::Random;
-
-use crate::server::{Client, Server};
 
 /// Around the borders of a receive buffer, an inline value, a body that is kept, a chunk, and one read.
 const LENGTHS: [usize; 12] = [3, 8170, 9000, 16_384, 16_385, 32_768, 33_000, 65_535, 65_536, 98_305, 300_000, 2_200_000];
@@ -61,8 +60,8 @@ fn noise(length: usize, random: &mut Random) -> Vec<u8> {
     period.repeat(length / period.len() + 1)[..length].to_vec()
 }
 
-fn start(cores: &str) -> Server {
-    Server::start(&["--cores", cores, "--memory_size", "1024", "--max_item_size", "4m"])
+fn start(cores: &str) -> Node {
+    Node::start(&["--cores", cores, "--memory_size", "1024", "--max_item_size", "4m"])
 }
 
 #[test]
@@ -96,7 +95,7 @@ fn pipelines_of_all_lengths_in_any_pieces_are_answered_in_order() {
 
 #[test]
 fn a_client_that_ends_amid_a_value_stores_nothing_and_leaves_its_memory() {
-    let (server, random) = (Server::start(&["--cores", "1", "--memory_size", "8"]), &mut Random(0x0dd_c0de));
+    let (server, random) = (Node::start(&["--cores", "1", "--memory_size", "8"]), &mut Random(0x0dd_c0de));
     for missing in [1, 2, 3, 1024, 65_536, 400_000, 899_000].repeat(3) {
         let (mut client, old) = (server.connect(), noise(65_536, random));
         Script::default().store("set", "k", &old).play(&mut client, random);

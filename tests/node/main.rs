@@ -23,7 +23,6 @@ mod ordered;
 mod process;
 mod records;
 mod redis;
-mod server;
 mod switching;
 mod tls;
 mod tools;

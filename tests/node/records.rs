@@ -8,18 +8,19 @@ use std::collections::BTreeSet;
 use std::io::Read;
 
 use support::mock_upstream::MockUpstream;
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
+use support::wait::until;
 
 use crate::admin::asking::{ask, get};
 use crate::disk::folder::{ALWAYS, Site, array};
-use crate::server::Server;
 
-fn redis(server: &Server) -> Redis {
+fn redis(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
 /// Sends a command for each number, and expects the same answer to all.
-fn repeat(server: &Server, count: usize, command: impl Fn(usize) -> String, answer: &str) {
+fn repeat(server: &Node, count: usize, command: impl Fn(usize) -> String, answer: &str) {
     let mut client = server.connect();
     client.stream.set_read_timeout(Some(crate::disk::folder::PATIENCE)).unwrap();
     for first in (0..count).step_by(1000) {
@@ -53,7 +54,7 @@ fn scan(client: &mut Redis, pattern: &str) -> (BTreeSet<String>, usize) {
 
 #[test]
 fn walks_and_watches_see_the_delete_at_once() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     // So many that no sweep is over at once.
     repeat(&server, 20_000, |number| format!("SET {{r{}}}:{number} 1", number % 2), "+OK\r\n");
     let (mut client, mut watcher) = (redis(&server), redis(&server));
@@ -71,7 +72,7 @@ fn walks_and_watches_see_the_delete_at_once() {
 
 #[test]
 fn a_scan_for_a_tag_passes_other_keys_by() {
-    let server = Server::start(&["--cores", "3"]);
+    let server = Node::start(&["--cores", "3"]);
     repeat(&server, 3000, |number| format!("SET {{r{}}}:{number} 1", number % 100), "+OK\r\n");
     let mut client = redis(&server);
     for record in 0..8 {
@@ -85,7 +86,7 @@ fn a_scan_for_a_tag_passes_other_keys_by() {
 
 #[test]
 fn each_database_has_records_of_its_own() {
-    let server = Server::start(&["--cores", "3", "--database", "2=together"]);
+    let server = Node::start(&["--cores", "3", "--database", "2=together"]);
     let mut client = redis(&server);
     for (record, deleted) in (0..9).map(|number| (format!("r{number}"), number % 3)) {
         for database in 0..3 {
@@ -101,7 +102,7 @@ fn each_database_has_records_of_its_own() {
 
 #[test]
 fn tracking_clients_and_subscribers_hear_of_the_keys() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut client, mut reader, mut events) = (redis(&server), server.connect(), redis(&server));
     client.ask("SET {r}:a 1; CONFIG SET notify-keyspace-events Eg");
     events.ask("SUBSCRIBE __keyevent@0__:del");
@@ -115,7 +116,7 @@ fn tracking_clients_and_subscribers_hear_of_the_keys() {
 
 #[test]
 fn a_waiting_client_gets_nothing_of_a_deleted_record() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = redis(&server);
     assert_eq!(client.ask("RPUSH {r}:jobs old; RECORD DEL r"), "1; OK");
     let mut waiter = Redis::waiting(&server.address().to_string(), "BLPOP {r}:jobs 0");
@@ -153,7 +154,7 @@ fn a_record_stays_gone_after_every_kind_of_restart() {
 
 #[test]
 fn a_long_record_is_translated_while_the_client_reads() {
-    let server = Server::start(&["--cores", "2", "-m", "128"]);
+    let server = Node::start(&["--cores", "2", "-m", "128"]);
     repeat(&server, 1500, |number| format!("HSET r {number} {}", "\"".repeat(1000)), ":1\r\n");
     let check = |json: &[u8]| {
         let record: serde_json::Map<_, _> = serde_json::from_slice(json).unwrap();
@@ -176,7 +177,7 @@ fn a_long_record_is_translated_while_the_client_reads() {
 fn a_record_with_keys_of_an_upstream_that_writes_is_not_deleted() {
     let source = MockUpstream::start();
     let rules = ["{user:/write=through", "x{cart:7}:x/write=behind", "page:"].map(|rule| source.option(rule));
-    let server = Server::start(&[
+    let server = Node::start(&[
         "--cores",
         "1",
         "--redundancy",
@@ -218,7 +219,7 @@ fn a_program_loads_lists_and_deletes_a_record() {
 
 /// Deletes all records but one, of ten keys each, as fast as a client can.
 fn delete_many(records_count: usize, memory: &str) {
-    let server = Server::start(&["--cores", "1", "-m", memory]);
+    let server = Node::start(&["--cores", "1", "-m", memory]);
     let name = |number: usize| format!("{:0100}", number % records_count);
     repeat(&server, 10 * records_count, |number| format!("SET {{{}}}:{number} 1", name(number)), "+OK\r\n");
     let (mut client, start) = (redis(&server), std::time::Instant::now());

@@ -1,10 +1,9 @@
 //! Code that several test programs, benches or examples' tests share.
 //!
-//! Cargo sets `CARGO_BIN_EXE_pbcache` and `CARGO_TARGET_TMPDIR` only for a test program, and `CARGO_MANIFEST_DIR` is this folder here.
-//! So the programs start their nodes and find their data themselves. The library's unit tests do not use this crate: it would link a
-//! second copy of the library, with other types and the same exported symbol.
+//! `CARGO_MANIFEST_DIR` is this folder here, so the programs find their data themselves. The library's unit tests do not use this
+//! crate: it would link a second copy of the library, with other types and the same exported symbol.
 //!
-//! Lives here: fixtures, models, clients and shared stories. Not here: tests, and code that only one program uses.
+//! Lives here: nodes, rings, waits, fixtures, models, clients and shared stories. Not here: tests, and code that only one program uses.
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 #[cfg(feature = "planted_faults")]
@@ -14,6 +13,7 @@ pub mod counting;
 pub mod linearizable;
 pub mod lookaside;
 pub mod mock_upstream;
+pub mod node;
 pub mod original;
 #[cfg(feature = "planted_faults")]
 pub mod pair;
@@ -26,7 +26,11 @@ pub mod random;
 pub mod redis;
 pub mod redis_data;
 pub mod redis_server;
+pub mod ring;
 pub mod signals;
 pub mod skip;
 pub mod stories;
 pub mod transcript;
+pub mod uring;
+pub mod wait;
+pub mod watchdog;

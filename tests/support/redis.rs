@@ -4,7 +4,9 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use crate::wait::until;
 
 /// A Redis client. An answer is a line: its strings, numbers and errors with spaces between them.
 pub struct Redis(BufReader<TcpStream>);
@@ -147,16 +149,6 @@ impl std::fmt::Debug for Value {
 
 fn array(words: &[&str]) -> String {
     words.iter().fold(format!("*{}\r\n", words.len()), |bytes, word| bytes + &format!("${}\r\n{word}\r\n", word.len()))
-}
-
-/// Waits until the condition holds; panics after `PATIENCE`.
-#[track_caller]
-pub fn until(mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < end, "waited in vain");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);

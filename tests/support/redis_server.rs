@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::ports::{free_port, scratch_folder};
-use crate::redis::{Redis, until};
+use crate::redis::Redis;
 use crate::skip;
+use crate::wait::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {

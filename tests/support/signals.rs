@@ -1,6 +1,6 @@
 //! Signals for servers under test.
 //!
-//! Lives here: a signal to a child. Not here: the start and the end of servers (`node/server`, `cluster/ring`).
+//! Lives here: a signal to a child. Not here: the start and the end of servers (`process`, `node`).
 
 use std::process::Child;
 

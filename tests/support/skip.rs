@@ -24,7 +24,7 @@ pub fn because(why: impl Display) {
 pub fn fails_without(test: &str, sentence: &str) {
     for (ci, passes) in [("true", false), ("", true)] {
         let mut again = Command::new(std::env::current_exe().expect("this program"));
-        again.args([test, "--exact", "--test-threads", "1"]).env("CI", ci);
+        again.args([test, "--exact", "--include-ignored", "--test-threads", "1"]).env("CI", ci);
         again.env("PATH", "/nonexistent").env_remove("MEMCACHED");
         let Output { status, stdout, stderr } = again.output().expect("this program starts");
         let said = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));

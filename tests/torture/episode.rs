@@ -13,6 +13,8 @@ use std::sync::atomic::Ordering;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
+use support::wait::within;
+
 use self::jobs::Jobs;
 use super::clients::{self, CLIENTS, Client, Line, Notes, PATIENCE_US, Stage};
 use super::history::{Ask, Call, Micros, NEVER};
@@ -277,11 +279,8 @@ impl Episode<'_> {
     /// Waits until the clients have left a node.
     fn clear(&mut self, node: usize) {
         self.stage.admitted[node].store(false, Ordering::SeqCst);
-        let end = Instant::now() + Duration::from_micros(PATIENCE_US);
-        while self.stage.present[node].load(Ordering::SeqCst) > 0 {
-            assert!(Instant::now() < end, "clients do not leave n{node}");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        let is_clear = within(Duration::from_micros(PATIENCE_US), || self.stage.present[node].load(Ordering::SeqCst) == 0);
+        assert!(is_clear, "clients do not leave n{node}");
     }
 
     fn flush(&mut self, node: usize) {

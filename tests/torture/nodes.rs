@@ -3,21 +3,20 @@
 //! Lives here: processes, and one connection at a time for questions. Not here: clients (`clients`), when what is done (`plan`).
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io::{BufRead, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::{Command, Stdio};
 use std::time::Duration;
+
+use support::node::{self, Node};
+use support::ports;
+use support::ring::PORT;
 
 use super::plan::Shape;
 use super::ways::Ways;
 
-/// Every node listens here, each on an address of its own.
-const PORT: u16 = 21411;
-/// Rings so far: each has addresses of its own, so that what one leaves behind does not meet the next.
-static RINGS: AtomicU32 = AtomicU32::new(0);
 /// Answers of a node that is asked for statistics come within this, or something is wrong.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -28,24 +27,14 @@ const CONNECTIONS_TO_ALL: usize = 32;
 pub struct Nodes {
     pub addresses: Vec<SocketAddr>,
     arguments: Vec<Vec<String>>,
-    children: Vec<Option<Child>>,
+    children: Vec<Option<Node>>,
     logs: PathBuf,
     starts: u32,
 }
 
 /// Addresses that nobody uses.
 pub fn addresses(count: usize) -> Vec<SocketAddr> {
-    let process = std::process::id();
-    for _ in 0..250 {
-        let ring = RINGS.fetch_add(1, Ordering::Relaxed);
-        let third = ((process / 60).wrapping_add(ring)) % 250;
-        let address = |node| Ipv4Addr::new(127, 192 + (process % 60) as u8, third as u8, 1 + node as u8);
-        let addresses: Vec<SocketAddr> = (0..count).map(|node| SocketAddr::new(IpAddr::V4(address(node)), PORT)).collect();
-        if addresses.iter().all(|address| TcpListener::bind(address).is_ok()) {
-            return addresses;
-        }
-    }
-    panic!("no free addresses for {count} nodes");
+    ports::addresses(count).iter().map(|ip| SocketAddr::new(ip.parse().unwrap(), PORT)).collect()
 }
 
 impl Nodes {
@@ -93,17 +82,14 @@ impl Nodes {
                 Ok(())
             });
         }
-        let mut child = command.spawn().expect("the node's program");
-        let mut line = String::new();
-        let read = BufReader::new(child.stdout.take().unwrap()).read_line(&mut line);
-        self.children[node] = Some(child);
-        assert!(read.is_ok() && !line.is_empty(), "node {node} does not start, see {}", log.display());
+        self.children[node] = Node::try_spawn(command, self.addresses[node]).ok();
+        assert!(self.children[node].is_some(), "node {node} does not start, see {}", log.display());
     }
 
     fn signal(&self, node: usize, signal: i32) {
         let Some(child) = &self.children[node] else { return };
         // SAFETY: a signal to a process that this one started and has not waited for.
-        unsafe { libc::kill(child.id() as i32, signal) };
+        unsafe { libc::kill(child.pid(), signal) };
     }
 
     pub fn stop(&self, node: usize) {
@@ -116,16 +102,13 @@ impl Nodes {
 
     /// kill -9.
     pub fn kill(&mut self, node: usize) {
-        if let Some(mut child) = self.children[node].take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.children[node] = None;
     }
 
     /// Nodes that have ended by themselves: which, and how.
     pub fn ended(&mut self) -> Vec<(usize, String)> {
-        let status = |child: &mut Child| child.try_wait().ok().flatten().map(|status| status.to_string());
-        let ended = |(node, child): (usize, &mut Option<Child>)| Some((node, status(child.as_mut()?)?));
+        let status = |node: &mut Node| node.child.try_wait().ok().flatten().map(|status| status.to_string());
+        let ended = |(node, child): (usize, &mut Option<Node>)| Some((node, status(child.as_mut()?)?));
         self.children.iter_mut().enumerate().filter_map(ended).collect()
     }
 
@@ -204,15 +187,9 @@ fn answer(stream: &mut TcpStream, end: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        (0..self.children.len()).for_each(|node| self.kill(node));
-    }
-}
-
 /// The program under test: this build's, unless the environment names another one.
 fn program() -> PathBuf {
-    std::env::var_os("TORTURE_NODE").map_or_else(|| env!("CARGO_BIN_EXE_pbcache").into(), PathBuf::from)
+    std::env::var_os("TORTURE_NODE").map_or_else(|| node::program().into(), PathBuf::from)
 }
 
 fn arguments(shape: &Shape, addresses: &[SocketAddr], ways: &Ways, node: usize) -> Vec<String> {

@@ -17,15 +17,17 @@
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::ops::Range;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-use support::ports;
+use support::ports::{self, is_free};
+use support::process::Process;
+use support::wait::{until, within};
 
 const PROCESSES_COUNT: u16 = 3;
 const USERS_COUNT: usize = 16;
@@ -33,34 +35,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Half of the silence after which a node counts as down.
 const STANDSTILL: Duration = Duration::from_millis(250);
 
-/// Dropping it is a crash.
-struct Process(Child);
-
-impl Process {
-    /// Returns when it serves. Process `index` has the ports `base + index` and `base + 3 + index`.
-    fn start(base: u16, index: u16, others: impl Iterator<Item = u16>) -> Self {
-        // The kernel closes the sockets of a killed node some time after its end.
-        let start = Instant::now();
-        while TcpListener::bind(("127.0.0.1", base + PROCESSES_COUNT + index)).is_err() {
-            assert!(start.elapsed() < PATIENCE, "the port of node {index} stays in use");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        let nodes = [index].into_iter().chain(others).map(|index| base + PROCESSES_COUNT + index);
-        let addresses = [base + index].into_iter().chain(nodes).map(|port| format!("127.0.0.1:{port}"));
-        let mut process =
-            Self(Command::new(env!("CARGO_BIN_EXE_embedded")).args(addresses).stdout(Stdio::piped()).spawn().unwrap());
-        let mut line = String::new();
-        BufReader::new(process.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.starts_with("serving"), "process {index} has not started");
-        process
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        _ = self.0.kill();
-        _ = self.0.wait();
-    }
+/// Returns when it serves; dropping it is a crash. Process `index` has the ports `base + index` and `base + 3 + index`.
+fn start_process(base: u16, index: u16, others: impl Iterator<Item = u16>) -> Process {
+    // The kernel closes the sockets of a killed node some time after its end.
+    until(|| is_free(([127, 0, 0, 1], base + PROCESSES_COUNT + index)));
+    let nodes = [index].into_iter().chain(others).map(|index| base + PROCESSES_COUNT + index);
+    let addresses = [base + index].into_iter().chain(nodes).map(|port| format!("127.0.0.1:{port}"));
+    let mut process = Process::spawn(Command::new(env!("CARGO_BIN_EXE_embedded")).args(addresses).stdout(Stdio::piped()));
+    assert!(process.first_line().starts_with("serving"), "process {index} has not started");
+    process
 }
 
 /// A client of one process, which connects again after a failure.
@@ -191,11 +174,8 @@ impl Tally {
     }
 
     fn await_reads(&self, count: u64) {
-        let (goal, start) = (self.reads.load(SeqCst) + count, Instant::now());
-        while self.reads.load(SeqCst) < goal {
-            assert!(start.elapsed() < PATIENCE, "the processes answer no reads");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let goal = self.reads.load(SeqCst) + count;
+        assert!(within(PATIENCE, || self.reads.load(SeqCst) >= goal), "the processes answer no reads");
     }
 }
 
@@ -214,7 +194,7 @@ fn no_read_is_stale_while_the_processes_are_killed_one_by_one() {
     let (base, tally) = (ports::free_ports(2 * PROCESSES_COUNT), &Tally::default());
     let (mut kills_count, mut hits_count, phase_reads) = (0, 0, (reads_min / 6).min(100_000));
     std::thread::scope(|scope| {
-        let mut processes: Vec<_> = (0..PROCESSES_COUNT).map(|index| Some(Process::start(base, index, 0..index))).collect();
+        let mut processes: Vec<_> = (0..PROCESSES_COUNT).map(|index| Some(start_process(base, index, 0..index))).collect();
         let _load = Load(tally);
         (0..2 * PROCESSES_COUNT).for_each(|index| _ = scope.spawn(move || tally.browse(base + index % PROCESSES_COUNT)));
         (0..PROCESSES_COUNT).for_each(|index| _ = scope.spawn(move || tally.watch(base + index)));
@@ -226,7 +206,7 @@ fn no_read_is_stale_while_the_processes_are_killed_one_by_one() {
             processes[usize::from(victim)] = None;
             tally.await_reads(phase_reads);
             let others = (0..PROCESSES_COUNT).filter(|index| *index != victim);
-            processes[usize::from(victim)] = Some(Process::start(base, victim, others));
+            processes[usize::from(victim)] = Some(start_process(base, victim, others));
             tally.note_outage(base + victim, killed_at);
             kills_count += 1;
         }

@@ -4,38 +4,31 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension};
+use support::process::Process;
 
 /// Dropping it is a crash.
 struct Program {
-    child: Child,
+    _process: Process,
     client: BufReader<TcpStream>,
 }
 
 impl Program {
     fn start(file: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_upstream"));
-        let mut child = command.arg(file).arg("127.0.0.1:0").stdout(Stdio::piped()).spawn().unwrap();
-        let address = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        let stream = TcpStream::connect(address).unwrap();
+        let mut process = Process::spawn(command.arg(file).arg("127.0.0.1:0").stdout(Stdio::piped()));
+        let stream = TcpStream::connect(process.first_line().trim_end()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        Self { child, client: BufReader::new(stream) }
+        Self { _process: process, client: BufReader::new(stream) }
     }
 
     /// The lines of the reply, joined by `|`.
     fn ask(&mut self, request: &str) -> String {
         self.client.get_mut().write_all(format!("{request}\r\nmn\r\n").as_bytes()).unwrap();
         (&mut self.client).lines().map(Result::unwrap).take_while(|line| line != "MN").collect::<Vec<_>>().join("|")
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        _ = self.child.kill();
-        _ = self.child.wait();
     }
 }
 

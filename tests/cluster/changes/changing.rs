@@ -10,10 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-use crate::ring::{Ring, value_of};
-
-/// Long enough for every change here on a loaded machine.
-const CHANGE_S: &str = "60";
+use support::ring::{Ring, value_of};
 
 /// What clients have been through.
 #[derive(Default)]
@@ -63,15 +60,6 @@ fn work(ring: &Ring, nodes: &[usize], prefix: &str, stop: &AtomicBool) -> Load {
     load
 }
 
-/// Every change is done, and everything is where it belongs.
-#[track_caller]
-pub fn settled(ring: &Ring, nodes: &[usize]) {
-    for &node in nodes {
-        let (text, code) = ring.operate(node, &["wait", "settled", CHANGE_S]);
-        assert_eq!(code, 0, "node {node}: {text}");
-    }
-}
-
 /// Works at these nodes while `change` happens.
 pub fn work_while(ring: &mut Ring, nodes: &[usize], prefix: &str, change: impl FnOnce(&mut Ring)) -> Load {
     let stop = Arc::new(AtomicBool::new(false));
@@ -104,12 +92,12 @@ fn a_ring_grows_and_shrinks(options: &[&str]) {
     keys.iter().for_each(|key| assert_eq!(client.set(key), "STORED"));
     keys.extend(nobody_feels(&mut ring, &[0], "a", |ring| {
         assert_eq!(ring.join(0, &[]), 1);
-        settled(ring, &[0, 1]);
+        ring.settle(&[0, 1]);
     }));
     ring.expect_all(&[0, 1], &keys);
     keys.extend(nobody_feels(&mut ring, &[0, 1], "bb", |ring| {
         assert_eq!(ring.join(1, &[]), 2);
-        settled(ring, &[0, 1, 2]);
+        ring.settle(&[0, 1, 2]);
     }));
     ring.expect_all(&[0, 1, 2], &keys);
     // Counters, too. Symptom: an increment under way to the node that leaves was answered with an error, for nobody knew whether it had been
@@ -118,7 +106,7 @@ fn a_ring_grows_and_shrinks(options: &[&str]) {
         let (text, code) = ring.operate(1, &["leave", &ring.id(0), "--force"]);
         assert_eq!(code, 0, "{text}");
         assert!(ring.has_ended(0, Duration::from_secs(60)), "{}", ring.operate(1, &["status"]).0);
-        settled(ring, &[1, 2]);
+        ring.settle(&[1, 2]);
     }));
     ring.expect_all(&[1, 2], &keys);
     assert_eq!(ring.member(1, 0)["state"], "left");
@@ -137,19 +125,19 @@ fn a_ring_grows_and_shrinks_with_one_copy() {
 /// What a refused start says.
 fn refused(address: &str, options: &[&str]) -> String {
     let options: Vec<String> = options.iter().map(|option| option.to_string()).collect();
-    crate::ring::start(address, &options).expect_err("it starts")
+    support::ring::start(address, &options).expect_err("it starts")
 }
 
 #[test]
 fn what_does_not_belong_together_is_one_sentence() {
     let ring = Ring::found(&["--cores", "1"]);
-    let (seed, own) = (ring.id(0), crate::ring::addresses(1)[0].clone());
+    let (seed, own) = (ring.id(0), support::ring::addresses(1)[0].clone());
     let cases: [(&[&str], &str); 6] = [
         (&["--join", &seed, "--buckets", "1000"], "--buckets"),
         (&["--join", &seed, "--cluster_name", "other"], "belongs to the cluster"),
-        (&["--join", &format!("{own}:{}", crate::ring::PORT)], "names only this node itself"),
+        (&["--join", &format!("{own}:{}", support::ring::PORT)], "names only this node itself"),
         (&["--data_dir", "/x", "--ringnode", &seed], "add --join"),
-        (&["--join", &format!("[::ffff:{own}]:{}", crate::ring::PORT)], "names only this node itself"),
+        (&["--join", &format!("[::ffff:{own}]:{}", support::ring::PORT)], "names only this node itself"),
         (&["--weight", "0"], "needs a ring to join"),
     ];
     for (options, sentence) in cases {
@@ -162,7 +150,7 @@ fn what_does_not_belong_together_is_one_sentence() {
     // A second process with the id of a node that runs.
     let mut doubled = Ring::found(&["--cores", "1"]);
     let other = doubled.join(0, &["--node_id", "twin"]);
-    settled(&doubled, &[0, other]);
+    doubled.settle(&[0, other]);
     let said = refused(&own, &["--join", &doubled.id(0), "--node_id", "twin"]);
     assert!(said.contains("the node twin is running at"), "{said}");
     let listed = Ring::start(2, &["--cores", "1"]);
@@ -182,11 +170,11 @@ fn a_ring_comes_back_from_its_files() {
     ring.options_of_all(&["--cores", "1", "--redundancy", "2"]);
     for node in 1..3 {
         ring.join(0, &["--data_dir", &of(node)]);
-        settled(&ring, &[0, node]);
+        ring.settle(&[0, node]);
     }
     (0..3).for_each(|node| ring.kill(node));
     // A node of another id, and a torn file.
-    let other = crate::ring::addresses(1)[0].clone();
+    let other = support::ring::addresses(1)[0].clone();
     assert!(refused(&other, &["--data_dir", &of(1)]).contains("is that of the node"));
     let torn = folder.join("torn");
     std::fs::create_dir_all(&torn).unwrap();
@@ -197,7 +185,7 @@ fn a_ring_comes_back_from_its_files() {
         ring.options_of_all(&["--cores", "1", "--redundancy", "2", "--data_dir", &of(node)]);
         ring.restart(node);
     }
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     assert!((0..3).all(|node| ring.member(2, node)["state"] == "normal"), "{}", ring.operate(2, &["status"]).0);
     let mut client = ring.connect(0);
     let keys: Vec<String> = (0..300).map(|number| format!("key{number}")).collect();
@@ -209,18 +197,14 @@ fn a_ring_comes_back_from_its_files() {
 /// A node that waits for its seed does not listen, and joins when the seed comes.
 #[test]
 fn a_node_waits_for_its_seed_and_founds_nothing() {
-    let addresses = crate::ring::addresses(2);
+    let addresses = support::ring::addresses(2);
     let (seed, own) = (addresses[0].clone(), addresses[1].clone());
-    let options = vec!["--cores".into(), "1".into(), "--join".into(), format!("{seed}:{}", crate::ring::PORT)];
-    let waiting = spawn(move || crate::ring::start(&own, &options));
+    let options = vec!["--cores".into(), "1".into(), "--join".into(), format!("{seed}:{}", support::ring::PORT)];
+    let waiting = spawn(move || support::ring::start(&own, &options));
     sleep(Duration::from_millis(1500));
     assert!(!waiting.is_finished(), "it has started without a ring");
     let begun = Instant::now();
-    let mut founder = crate::ring::start(&seed, &["--cores".into(), "1".into()]).unwrap();
-    let mut joined = waiting.join().unwrap().unwrap();
+    let _founder = support::ring::start(&seed, &["--cores".into(), "1".into()]).unwrap();
+    let _joined = waiting.join().unwrap().unwrap();
     assert!(begun.elapsed() < Duration::from_secs(20));
-    for child in [&mut founder, &mut joined] {
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
 }

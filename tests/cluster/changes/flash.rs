@@ -1,11 +1,10 @@
 //! Rings of real nodes with more kept data than memory.
 
 use support::redis_server::Folder;
+use support::ring::Ring;
 
-use super::changing::settled;
-use super::operator::{obeyed, ring_of};
+use super::operator::obeyed;
 use crate::redis::collections::{answer, ask, request};
-use crate::ring::Ring;
 
 const KEYS_COUNT: usize = 3200;
 const OPTIONS: [&str; 8] = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep"];
@@ -36,13 +35,13 @@ fn three_times_the_memory_outlives_a_kill_and_the_refill() {
     let folder = Folder::new();
     let flash = flash_in(&folder);
     let options = [&OPTIONS[..], &["--flash", &flash]].concat();
-    let mut ring = ring_of(&options, &[&[], &[]]);
+    let mut ring = Ring::joined_with(&options, &[&[], &[]]);
     for_all_keys(&ring, 0, "SET");
     ring.kill(0);
     for_all_keys(&ring, 1, "GET");
     ring.options_of_all(&[&options[..], &["--join", &ring.id(1)]].concat());
     ring.restart(0);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     ring.kill(1);
     for_all_keys(&ring, 0, "GET");
 }
@@ -53,17 +52,17 @@ fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
     let folder = Folder::new();
     let flash = flash_in(&folder);
     let options = [&OPTIONS[..], &["--flash", &flash]].concat();
-    let mut ring = ring_of(&options, &[&[], &[]]);
+    let mut ring = Ring::joined_with(&options, &[&[], &[]]);
     let (mut client, value) = (ring.connect(0), "v".repeat(1000));
     (0..40).for_each(|record| assert_eq!(ask(&mut client, &["SET", &format!("{{r{record}}}:k"), &value]), ["OK"]));
     for_all_keys(&ring, 0, "SET");
     (0..20).for_each(|record| assert_eq!(ask(&mut client, &["RECORD", "DEL", &format!("r{record}")]), ["OK"]));
     ring.join(0, &[]);
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     obeyed(&ring, 0, &["pin", "partition", "0-299", "--to", &format!("{},{}", ring.id(1), ring.id(2))]);
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     obeyed(&ring, 0, &["leave"]);
-    settled(&ring, &[1, 2]);
+    ring.settle(&[1, 2]);
     assert_eq!([1, 2].map(|node| ring.connect(node).stat("", "evictions")), ["0"; 2]);
     ring.kill(1);
     for_all_keys(&ring, 2, "GET");

@@ -17,8 +17,10 @@ use pbcache::membership::table::{Record, RingRecord, State, Table, Written};
 use pbcache::node::control::exchange::{Caller, PeerReply};
 use pbcache::peer::frame::MemberVerb;
 use pbcache::peer::handshake::Identity;
-
-use crate::ring::{PORT, Ring, addresses, start, value_of};
+use support::node::program;
+use support::process::Process;
+use support::ring::{PORT, Ring, addresses, start, value_of};
+use support::wait::until;
 
 /// Long enough for what is awaited here on a loaded machine.
 const WAIT: Duration = Duration::from_secs(60);
@@ -34,16 +36,6 @@ fn line(ring: &Ring, asked: usize, node: usize) -> String {
 }
 
 #[track_caller]
-fn until(what: &str, is_so: impl Fn() -> bool) -> Duration {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < WAIT, "it takes too long: {what}");
-        sleep(Duration::from_millis(50));
-    }
-    begun.elapsed()
-}
-
-#[track_caller]
 fn settled(ring: &Ring, nodes: &[usize]) {
     for &node in nodes {
         let (text, code) = ring.operate(node, &["wait", "settled", "60"]);
@@ -51,27 +43,21 @@ fn settled(ring: &Ring, nodes: &[usize]) {
     }
 }
 
-/// One founds, the others join.
-fn ring_of(nodes: usize, options: &[&str]) -> Ring {
-    let mut ring = Ring::found(options);
-    for node in 1..nodes {
-        ring.join(0, &[]);
-        settled(&ring, &[0, node]);
-    }
-    ring
-}
-
 /// A node that is gone for good is removed by the others, its share has two copies again, and it comes back empty, as a new one.
 #[test]
 fn who_is_gone_for_good_is_removed_and_joins_anew() {
     let options = ["--cores", "1", "--redundancy", "2", "--removal_after", "4"];
-    let mut ring = ring_of(4, &options);
+    let mut ring = Ring::joined(4, &options);
     let mut client = ring.connect(0);
     let keys: Vec<String> = (0..1000).map(|number| format!("key{number}")).collect();
     keys.iter().for_each(|key| assert_eq!(client.set(key), "STORED"));
     ring.kill(3);
-    let down = until("down by gossip", || ["down", "away"].iter().any(|reach| line(&ring, 1, 3).contains(reach)));
-    let removed = until("removed", || (0..3).all(|node| line(&ring, node, 3).contains(" removed ")));
+    let begun = Instant::now();
+    until(|| ["down", "away"].iter().any(|reach| line(&ring, 1, 3).contains(reach)));
+    let down = begun.elapsed();
+    let begun = Instant::now();
+    until(|| (0..3).all(|node| line(&ring, node, 3).contains(" removed ")));
+    let removed = begun.elapsed();
     println!("removed {removed:?} after it was down for the first one that was asked, which took {down:?}");
     settled(&ring, &[0, 1, 2]);
     // Two copies of everything, without it: the next one may go.
@@ -92,10 +78,10 @@ fn who_is_gone_for_good_is_removed_and_joins_anew() {
 /// Two of four that were cut off, or died, are not removed: it may be the others that are cut off.
 #[test]
 fn half_of_a_ring_removes_nobody() {
-    let ring = ring_of(4, &["--cores", "1", "--redundancy", "2", "--removal_after", "3"]);
+    let ring = Ring::joined(4, &["--cores", "1", "--redundancy", "2", "--removal_after", "3"]);
     ring.signal(2, libc::SIGSTOP);
     ring.signal(3, libc::SIGSTOP);
-    until("down", || [2, 3].iter().all(|&node| ["down", "away"].iter().any(|reach| line(&ring, 1, node).contains(reach))));
+    until(|| [2, 3].iter().all(|&node| ["down", "away"].iter().any(|reach| line(&ring, 1, node).contains(reach))));
     sleep(Duration::from_secs(16));
     assert!([2, 3].iter().all(|&node| line(&ring, 0, node).contains(" normal ")), "{}", ring.operate(0, &["status"]).0);
     ring.signal(2, libc::SIGCONT);
@@ -107,11 +93,11 @@ fn half_of_a_ring_removes_nobody() {
 /// A front node has no items and no share, answers for every key, and comes and goes without anybody's view changing.
 #[test]
 fn a_front_node_answers_for_every_key_and_owns_nothing() {
-    let mut ring = ring_of(2, &["--cores", "2", "--redundancy", "2"]);
+    let mut ring = Ring::joined(2, &["--cores", "2", "--redundancy", "2"]);
     let view = |node: usize, ring: &Ring| ring.connect(node).stat("ring", "view");
     let before = view(0, &ring);
     let front = ring.join(0, &["--front"]);
-    until("front", || line(&ring, 0, front).contains(" front "));
+    until(|| line(&ring, 0, front).contains(" front "));
     let mut client = ring.connect(front);
     let keys: Vec<String> = (0..500).map(|number| format!("key{number}")).collect();
     keys.iter().for_each(|key| assert_eq!(client.set(key), "STORED"));
@@ -126,7 +112,9 @@ fn a_front_node_answers_for_every_key_and_owns_nothing() {
     assert_eq!((view(0, &ring), view(1, &ring)), (before.clone(), before.clone()));
     // With one owner away, the other one answers it; no hint is kept by it.
     ring.signal(1, libc::SIGSTOP);
-    let answered = until("an answer", || client_at(&ring, front).set("late") == "STORED");
+    let begun = Instant::now();
+    until(|| client_at(&ring, front).set("late") == "STORED");
+    let answered = begun.elapsed();
     assert!(answered < Duration::from_secs(10), "{answered:?}");
     assert_eq!(client_at(&ring, front).get("late"), Some(value_of("late")));
     assert_eq!(ring.connect(front).stat("handoff", "hint_bytes"), "0");
@@ -140,7 +128,7 @@ fn a_front_node_answers_for_every_key_and_owns_nothing() {
     ring.expect_all(&[front], &keys[10..20]);
 }
 
-fn client_at(ring: &Ring, node: usize) -> crate::ring::Client {
+fn client_at(ring: &Ring, node: usize) -> support::ring::Client {
     ring.connect(node)
 }
 
@@ -153,8 +141,8 @@ fn a_list_with_seeds_begins_a_ring_that_others_join() {
     for place in &places {
         options.extend([words(&["--ringnode", &id(place)]), words(&["--join", &id(place)])].concat());
     }
-    let mut children: Vec<_> = places.iter().map(|place| start(place, &options).unwrap()).collect();
-    let operate = |place: &String, words: &[&str]| crate::ring::operate(&id(place), words);
+    let mut nodes: Vec<_> = places.iter().map(|place| start(place, &options).unwrap()).collect();
+    let operate = |place: &String, words: &[&str]| support::ring::operate(&id(place), words);
     for place in &places {
         let (text, code) = operate(place, &["wait", "settled", "60"]);
         assert_eq!(code, 0, "{text}");
@@ -164,21 +152,17 @@ fn a_list_with_seeds_begins_a_ring_that_others_join() {
     let ring_line = |place: &String| operate(place, &["status"]).0.lines().next().unwrap_or_default().to_string();
     assert!(places.iter().all(|place| ring_line(place) == ring_line(&places[0])));
     let more = addresses(1);
-    children.push(start(&more[0], &words(&["--cores", "1", "--join", &id(&places[1])])).unwrap());
+    nodes.push(start(&more[0], &words(&["--cores", "1", "--join", &id(&places[1])])).unwrap());
     let (text, code) = operate(&more[0], &["wait", "settled", "60"]);
     assert_eq!(code, 0, "{text}");
     assert_eq!(operate(&places[0], &["status"]).0.matches(" normal ").count(), 4);
-    for child in &mut children {
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
 }
 
 /// What strangers send to the port of gossip changes nothing: garbage, seals of others, from inside and outside of `--incoming_ip`.
 #[test]
 fn strangers_that_gossip_are_not_heard() {
-    let ring = ring_of(2, &["--cores", "1", "--redundancy", "2"]);
-    until("up", || line(&ring, 0, 1).contains(" up "));
+    let ring = Ring::joined(2, &["--cores", "1", "--redundancy", "2"]);
+    until(|| line(&ring, 0, 1).contains(" up "));
     // Without the memory, in which a client's connection shows.
     let status = || (line(&ring, 0, 0), line(&ring, 0, 1), ring.json(0, &["status"])["view"].clone());
     let before = status();
@@ -250,9 +234,7 @@ fn folders_that_are_not_this_nodes_are_named() {
     let folder = std::env::temp_dir().join(format!("pbcache-folders-{}", std::process::id()));
     let of = |name: &str| folder.join(name).display().to_string();
     let places = addresses(2);
-    let mut child = start(&places[0], &words(&["--cores", "1", "--data_dir", &of("a")])).unwrap();
-    child.kill().unwrap();
-    child.wait().unwrap();
+    drop(start(&places[0], &words(&["--cores", "1", "--data_dir", &of("a")])).unwrap());
     let said = refused(&places[0], &["--cores", "1", "--data_dir", &of("a"), "--cluster_name", "other"]);
     assert!(said.contains("is of the cluster pbcache"), "{said}");
     let said = refused(&places[1], &["--cores", "1", "--data_dir", &of("a")]);
@@ -280,7 +262,7 @@ fn folders_that_are_not_this_nodes_are_named() {
 fn two_rings_that_meet_refuse_each_other() {
     let folder = std::env::temp_dir().join(format!("pbcache-meet-{}", std::process::id()));
     let data = folder.display().to_string();
-    let first = ring_of(2, &["--cores", "1"]);
+    let first = Ring::joined(2, &["--cores", "1"]);
     let mut second = Ring::found(&["--cores", "1", "--data_dir", &data]);
     second.options_of_all(&["--cores", "1"]);
     second.join(0, &[]);
@@ -302,7 +284,7 @@ fn two_rings_that_meet_refuse_each_other() {
 #[test]
 fn a_stop_is_no_leave_and_fails_no_request() {
     static STOP: AtomicBool = AtomicBool::new(false);
-    let mut ring = ring_of(3, &["--cores", "1", "--redundancy", "2"]);
+    let mut ring = Ring::joined(3, &["--cores", "1", "--redundancy", "2"]);
     let clients = ring.clients_only();
     let worker = spawn(move || {
         let mut clients = [clients.connect(0), clients.connect(1)];
@@ -344,12 +326,12 @@ fn a_stop_is_no_leave_and_fails_no_request() {
 /// A node that is stopped hands out what it keeps for another one that is there.
 #[test]
 fn a_stop_hands_out_what_is_kept_for_others() {
-    let ring = ring_of(3, &["--cores", "1", "--redundancy", "1"]);
+    let ring = Ring::joined(3, &["--cores", "1", "--redundancy", "1"]);
     let mut client = ring.connect(0);
     ring.signal(2, libc::SIGSTOP);
     // The first requests find out; then others stand in for it.
     let keys: Vec<String> = (0..300).map(|number| format!("h{number}")).collect();
-    until("stored by who stands in", || keys.iter().all(|key| ring.connect(0).set(key) == "STORED"));
+    until(|| keys.iter().all(|key| ring.connect(0).set(key) == "STORED"));
     keys.iter().for_each(|key| assert_eq!(client.set(key), "STORED"));
     let kept: usize = client.stat("handoff", "2:pending").parse().unwrap();
     ring.signal(2, libc::SIGCONT);
@@ -374,9 +356,9 @@ fn who_joins_is_ready_when_it_is_whole() {
     let told = UnixDatagram::bind(&path).unwrap();
     told.set_read_timeout(Some(WAIT)).unwrap();
     let place = &addresses(1)[0];
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(program());
     command.args(["--ip", place, "--port", &PORT.to_string(), "--cores", "1", "--memory_size", "64", "--join", &ring.id(0)]);
-    let mut child = command.env("NOTIFY_SOCKET", &path).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut child = Process::spawn(command.env("NOTIFY_SOCKET", &path).stdout(Stdio::null()).stderr(Stdio::null()));
     let mut heard = Vec::new();
     while heard.last().is_none_or(|last: &String| last != "READY=1") {
         let mut bytes = [0; 200];
@@ -387,15 +369,14 @@ fn who_joins_is_ready_when_it_is_whole() {
     let own = format!("{place}:{PORT}  normal ");
     assert!(status.contains(&own), "{heard:?}\n{status}");
     assert!(heard.iter().any(|word| word.starts_with("EXTEND_TIMEOUT_USEC=")), "{heard:?}");
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
     std::fs::remove_dir_all(&folder).unwrap();
 }
 
 /// What no node can have written, and orders that are none, over a handshake as it should be: each is refused by a sentence, and nothing changes.
 #[test]
 fn impossible_tables_and_orders_are_refused_and_named() {
-    let ring = ring_of(2, &["--cores", "1"]);
+    let ring = Ring::joined(2, &["--cores", "1"]);
     let identity = Identity {
         cluster: "pbcache".into(),
         id: "stranger".into(),

@@ -4,18 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::ring::{Ring, value_of};
-
-/// One founds, the others join; each with its options.
-pub fn ring_of(common: &[&str], each: &[&[&str]]) -> Ring {
-    let mut ring = Ring::found(&[common, each[0]].concat());
-    ring.options_of_all(common);
-    for (node, options) in each.iter().enumerate().skip(1) {
-        ring.join(0, options);
-        settled(&ring, &[0, node]);
-    }
-    ring
-}
+use support::ring::{Ring, value_of};
 
 #[track_caller]
 fn settled(ring: &Ring, nodes: &[usize]) {
@@ -47,7 +36,7 @@ pub fn refused(ring: &Ring, node: usize, words: &[&str], why: &str) {
 /// More copies come to be, and then go again; who is asked does not matter; the figures are those of all nodes.
 #[test]
 fn redundancy_pace_and_zones_change_while_the_ring_runs() {
-    let ring = ring_of(&["--cores", "1"], &[&["--zone", "a"], &["--zone", "a"], &["--zone", "b"]]);
+    let ring = Ring::joined_with(&["--cores", "1"], &[&["--zone", "a"], &["--zone", "a"], &["--zone", "b"]]);
     let mut client = ring.connect(0);
     let keys: Vec<String> = (0..3000).map(|number| format!("key{number}")).collect();
     keys.iter().for_each(|key| assert_eq!(client.set(key), "STORED"));
@@ -96,7 +85,7 @@ fn redundancy_pace_and_zones_change_while_the_ring_runs() {
 /// What could cost data is refused with a sentence, in each case, and done with --force.
 #[test]
 fn dangerous_steps_are_refused_with_a_sentence() {
-    let ring = ring_of(&["--cores", "1", "--redundancy", "2"], &[&[], &[], &[]]);
+    let ring = Ring::joined_with(&["--cores", "1", "--redundancy", "2"], &[&[], &[], &[]]);
     let id = |node: usize| ring.id(node);
     refused(&ring, 0, &["redundancy", "4"], "too few nodes (3) for 4 replicas");
     refused(&ring, 0, &["redundancy", "99"], "no number of replicas");
@@ -162,7 +151,7 @@ fn dangerous_steps_are_refused_with_a_sentence() {
 /// Nodes of 64 MB that are nearly full cannot take over a third one's share.
 #[test]
 fn a_node_that_would_be_too_full_is_named() {
-    let ring = ring_of(&["--cores", "1"], &[&[], &[]]);
+    let ring = Ring::joined_with(&["--cores", "1"], &[&[], &[]]);
     let mut client = ring.connect(0);
     let value = "v".repeat(100_000);
     for number in 0..800 {

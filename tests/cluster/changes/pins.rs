@@ -2,14 +2,15 @@
 //!
 //! Lives here: these stories, pinned databases at every door, and refusals. Not here: faults by the hundred (`simulation`).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
+use support::ring::{self, Client, Ring, value_of};
+use support::wait::until;
 
-use super::changing::{nobody_feels, settled};
-use super::operator::{obeyed, refused, ring_of};
+use super::changing::nobody_feels;
+use super::operator::{obeyed, refused};
 use crate::redis::collections::ask;
-use crate::ring::{self, Client, Ring, value_of};
 
 const PINNED: [&str; 4] = ["--cores", "2", "--database", "3=pinned,prefix=eu:"];
 
@@ -25,22 +26,13 @@ fn fill(ring: &Ring, stem: &str) -> Vec<String> {
     keys
 }
 
-#[track_caller]
-pub fn until(mut has_come: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !has_come() {
-        assert!(Instant::now() < end, "it does not come");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
     let root = std::env::temp_dir().join(format!("pbcache-pins-{}", std::process::id()));
     let folders = [0, 1, 2].map(|node| root.join(node.to_string()).display().to_string());
     let common = [&PINNED[..], &["--redundancy", "2", "--durability", "everysec"]].concat();
     let own = folders.each_ref().map(|folder| ["--data_dir", folder.as_str()]);
-    let mut ring = ring_of(&common, &[&own[0], &own[1], &own[2]]);
+    let mut ring = Ring::joined_with(&common, &[&own[0], &own[1], &own[2]]);
     let [a, b, c] = [0, 1, 2].map(|node| ring.id(node));
     let mut keys = [fill(&ring, "eu:"), fill(&ring, "{user:7}:"), fill(&ring, "plain")].concat();
     let orders = [
@@ -52,7 +44,7 @@ fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
     for (number, order) in orders.iter().enumerate() {
         keys.extend(nobody_feels(&mut ring, &[0, 1, 2], ["eu:load", "{user:7}", "in", "out"][number], |ring| {
             obeyed(ring, number % 3, &order.split(' ').collect::<Vec<_>>());
-            settled(ring, &[0, 1, 2]);
+            ring.settle(&[0, 1, 2]);
         }));
         let mut client = ring.connect(1);
         assert_eq!((0..30).all(|key| owners(&mut client, &format!("plain{key}"))[0] == a), number == 2, "{order}");
@@ -66,7 +58,7 @@ fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
         ring.options_of_all(&[&common[..], own].concat());
         ring.restart(node);
     }
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     for node in 0..3 {
         let mut client = ring.connect(node);
         assert_eq!(ring.json(node, &["status"])["pins"], pins);
@@ -80,11 +72,11 @@ fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
 
 #[test]
 fn a_database_that_is_only_for_a_zone_is_stored_nowhere_else() {
-    let ring = ring_of(&PINNED, &[&["--zone", "us"], &["--zone", "us"], &["--zone", "eu"]]);
+    let ring = Ring::joined_with(&PINNED, &[&["--zone", "us"], &["--zone", "us"], &["--zone", "eu"]]);
     every_door_leads_into_the_database(&ring);
     let pin = ["pin", "database", "3", "--to", "zone=eu", "--only"];
     obeyed(&ring, 0, &pin);
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     refused(&ring, 1, &pin, "database 3 is pinned to zone=eu only already");
     let keys = fill(&ring, "eu:key");
     ring.expect_all(&[2], &keys);
@@ -103,12 +95,12 @@ fn a_database_that_is_only_for_a_zone_is_stored_nowhere_else() {
         }
         if !is_removed {
             obeyed(&ring, 0, &["remove", &ring.id(2), "--force"]);
-            settled(&ring, &[0, 1]);
+            ring.settle(&[0, 1]);
         }
     }
     assert_eq!(ring.connect(0).stat("where eu:new", "served_by"), "nobody");
     obeyed(&ring, 1, &["unpin", "database", "3"]);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     let mut client = ring.connect(0);
     assert!(client.get("eu:new").is_none() && keys.iter().all(|key| client.get(key).is_none()), "another node had them");
     assert_eq!(client.set("eu:new"), "STORED");
@@ -137,10 +129,10 @@ fn every_door_leads_into_the_database(ring: &Ring) {
 
 #[test]
 fn a_pin_that_cannot_be_kept_is_refused_with_a_sentence() {
-    let ring = ring_of(&[&PINNED[..], &["--redundancy", "2"]].concat(), &[&[], &[]]);
+    let ring = Ring::joined_with(&[&PINNED[..], &["--redundancy", "2"]].concat(), &[&[], &[]]);
     let (a, both) = (ring.id(0), format!("{},{}", ring.id(0), ring.id(1)));
     obeyed(&ring, 0, &["pin", "partition", "0-4095", "--to", &both, "--only"]);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     let cases = [
         ("pin key k --to nobody".into(), "nobody is not in the ring"),
         ("pin key k --to zone=mars".into(), "no node is in the zone"),

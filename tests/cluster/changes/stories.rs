@@ -8,9 +8,10 @@
 use std::time::{Duration, Instant};
 
 use support::random::Random;
+use support::ring::Ring;
+use support::wait::within;
 
-use super::changing::{Load, nobody_feels, settled, work_while};
-use crate::ring::Ring;
+use super::changing::{Load, nobody_feels, work_while};
 
 const TWO_COPIES: [&str; 4] = ["--cores", "1", "--redundancy", "2"];
 
@@ -20,11 +21,7 @@ fn ring_with_items(nodes: usize, items: usize) -> (Ring, Vec<String>) {
 }
 
 fn ring_with_options(nodes: usize, items: usize, options: &[&str]) -> (Ring, Vec<String>) {
-    let mut ring = Ring::found(options);
-    for node in 1..nodes {
-        ring.join(0, &[]);
-        settled(&ring, &[0, node]);
-    }
+    let ring = Ring::joined(nodes, options);
     let factor = std::env::var("RING_STORIES").map_or(1, |times| times.parse().expect("RING_STORIES is a number"));
     let mut client = ring.connect(0);
     let keys: Vec<String> = (0..items * factor).map(|number| format!("early{number}")).collect();
@@ -35,10 +32,10 @@ fn ring_with_options(nodes: usize, items: usize, options: &[&str]) -> (Ring, Vec
 /// Waits until a change is so far that data moves, and a part of it has.
 #[track_caller]
 fn until_half(ring: &Ring, asked: usize, node: usize) {
-    let begun = Instant::now();
-    while ring.member(asked, node)["state"] != "syncing" || ring.member(asked, node)["items"].as_u64().unwrap_or(0) < 200 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{}", ring.operate(asked, &["status"]).0);
-    }
+    let is_half = within(Duration::from_secs(60), || {
+        ring.member(asked, node)["state"] == "syncing" && ring.member(asked, node)["items"].as_u64() >= Some(200)
+    });
+    assert!(is_half, "{}", ring.operate(asked, &["status"]).0);
 }
 
 /// Errors may come for a moment when a process dies, and never later.
@@ -57,14 +54,14 @@ fn three_become_five_and_three_again() {
     keys.extend(nobody_feels(&mut ring, &[0, 1, 2], "five", |ring| {
         ring.join(0, &[]);
         ring.join(1, &[]);
-        settled(ring, &[0, 1, 2, 3, 4]);
+        ring.settle(&[0, 1, 2, 3, 4]);
     }));
     ring.expect_all(&[3, 4], &keys);
     keys.extend(nobody_feels(&mut ring, &[0, 1, 2], "three", |ring| {
         assert_eq!(ring.operate(2, &["leave", &ring.id(3)]).1, 0);
         assert_eq!(ring.operate(2, &["leave", &ring.id(4), "--force"]).1, 0);
         assert!([3, 4].iter().all(|&node| ring.has_ended(node, Duration::from_secs(60))), "{}", ring.operate(0, &["status"]).0);
-        settled(ring, &[0, 1, 2]);
+        ring.settle(&[0, 1, 2]);
     }));
     ring.expect_all(&[0, 1, 2], &keys);
 }
@@ -83,7 +80,7 @@ fn all_are_restarted_one_after_the_other() {
             ring.signal(node, libc::SIGTERM);
             assert!(ring.has_ended(node, Duration::from_secs(20)));
             ring.restart(node);
-            settled(ring, &[0, 1, 2]);
+            ring.settle(&[0, 1, 2]);
         }));
     }
     ring.expect_all(&[0, 1, 2], &keys);
@@ -103,7 +100,7 @@ fn who_dies_while_it_joins_joins_again() {
         assert_eq!(ring.operate(0, &["pace", "0"]).1, 0);
         ring.options_of_all(&[&TWO_COPIES[..], &["--join", &ring.id(1)]].concat());
         ring.restart(2);
-        settled(ring, &[0, 1, 2]);
+        ring.settle(&[0, 1, 2]);
     });
     only_just_after(&load, died);
     keys.extend(load.stored);
@@ -132,7 +129,7 @@ fn a_source_dies_while_another_node_joins() {
     ring.expect_all(&[0, 1, 3], &keys);
     ring.options_of_all(&[&TWO_COPIES[..], &["--join", &ring.id(1)]].concat());
     ring.restart(2);
-    settled(&ring, &[0, 1, 2, 3]);
+    ring.settle(&[0, 1, 2, 3]);
     ring.expect_all(&[2], &keys);
 }
 
@@ -142,13 +139,13 @@ fn who_is_removed_by_an_operator_stays_out() {
     let (mut ring, keys) = ring_with_items(3, 1000);
     assert_eq!(ring.operate(0, &["remove", &ring.id(2), "--force"]).1, 0);
     assert!(ring.has_ended(2, Duration::from_secs(60)), "{}", ring.operate(0, &["status"]).0);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     std::thread::sleep(Duration::from_secs(1));
     assert!([0, 1].iter().all(|&node| ring.member(node, 2)["state"] == "removed"), "{}", ring.operate(1, &["status"]).0);
     ring.expect_all(&[0, 1], &keys);
     ring.options_of_all(&[&TWO_COPIES[..], &["--join", &ring.id(1)]].concat());
     ring.restart(2);
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     assert_eq!(ring.member(0, 2)["state"], "normal");
     ring.expect_all(&[2], &keys);
 }
@@ -158,23 +155,17 @@ fn who_is_removed_by_an_operator_stays_out() {
 fn who_was_removed_for_its_silence_joins_again() {
     let (ring, keys) = ring_with_options(3, 1000, &[&TWO_COPIES[..], &["--removal_after", "3"]].concat());
     ring.signal(2, libc::SIGSTOP);
-    let stopped = Instant::now();
-    while ring.member(0, 2)["state"] != "removed" {
-        assert!(stopped.elapsed() < Duration::from_secs(60), "{}", ring.operate(0, &["status"]).0);
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let is_removed = within(Duration::from_secs(60), || ring.member(0, 2)["state"] == "removed");
+    assert!(is_removed, "{}", ring.operate(0, &["status"]).0);
     ring.signal(2, libc::SIGCONT);
-    let begun = Instant::now();
     let joined = |ring: &Ring| {
         let log = ring.json(0, &["log"]).to_string();
         log.contains("removed -> joining") && ring.member(0, 2)["state"] == "normal"
     };
-    while !joined(&ring) {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{}", ring.operate(0, &["status"]).0);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let has_joined = within(Duration::from_secs(60), || joined(&ring));
+    assert!(has_joined, "{}", ring.operate(0, &["status"]).0);
     assert!(!ring.has_ended(2, Duration::from_millis(1)), "it is the same process");
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     ring.expect_all(&[0, 1, 2], &keys);
 }
 

@@ -5,17 +5,18 @@
 
 use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use pbcache::membership::seal::{Kind, Seal};
 use pbcache::node::options::{Config, Refusal};
-use support::signals;
+use support::node::{Node, program};
+use support::redis_server::Folder;
+use support::ring::{Client, PORT, Ring, addresses, operate, value_of};
+use support::wait::until;
 
-use super::changing::{settled, work_while};
-use super::operator::ring_of;
-use crate::ring::{Client, PORT, addresses, operate, value_of};
+use super::changing::work_while;
 
 /// Several rounds of an election: a node that wrongly founds or joins has done so by then.
 const GRACE: Duration = Duration::from_secs(2);
@@ -23,37 +24,36 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Nodes `n-0`, `n-1`, .. with a folder each. A start does not wait until the node listens.
 struct Nodes {
     addresses: Vec<String>,
-    children: Vec<Option<Child>>,
-    folder: PathBuf,
+    ring: Ring,
+    folder: Folder,
 }
 
 impl Nodes {
     fn new(count: usize) -> Self {
-        let addresses: Vec<String> = addresses(count).iter().map(|ip| format!("{ip}:{PORT}")).collect();
-        let folder = std::env::temp_dir().join(format!("pbcache-supervised-{}-{}", std::process::id(), addresses[0]));
-        Self { addresses, children: (0..count).map(|_| None).collect(), folder }
+        let ring = Ring::unstarted(count);
+        let addresses: Vec<String> = (0..count).map(|node| ring.id(node)).collect();
+        Self { addresses, ring, folder: Folder::new() }
     }
 
     fn folder(&self, node: usize) -> PathBuf {
-        self.folder.join(node.to_string())
+        self.folder.path().join(node.to_string())
     }
 
     /// `seen` are the nodes that `--join` leads to.
     fn start(&mut self, node: usize, seen: &[usize], expected_count: usize) {
         let joins: Vec<&str> = seen.iter().map(|&other| self.addresses[other].as_str()).collect();
         std::fs::create_dir_all(self.folder(node)).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut command = Command::new(program());
         command.current_dir(self.folder(node)).stdout(Stdio::null()).stderr(Stdio::null());
         command.args(["--ip", &self.addresses[node], "--node_id", &format!("n-{node}"), "--join", &joins.join(",")]);
         command.args(["--expect_nodes", &expected_count.to_string()]);
         command.args("--cores 1 --memory_size 16 --admin_port 0 --redundancy 2 --handoff_rate 0".split(' '));
         command.args("--data_dir data --durability snapshot --left_file left".split(' '));
-        self.children[node] = Some(command.spawn().unwrap());
+        self.ring.insert(node, Node::launch(&mut command, PORT));
     }
 
     fn stop(&mut self, node: usize) {
-        signals::send(self.children[node].as_ref().unwrap(), libc::SIGTERM);
-        assert!(self.children[node].take().unwrap().wait().unwrap().success(), "node {node}");
+        self.ring.node(node).stop();
     }
 
     fn listens(&self, node: usize) -> bool {
@@ -65,7 +65,7 @@ impl Nodes {
     fn expect_waiting(&mut self, nodes: &[usize]) {
         sleep(GRACE);
         for &node in nodes {
-            assert_eq!(self.children[node].as_mut().unwrap().try_wait().unwrap(), None, "node {node} has ended");
+            assert!(self.ring.node(node).is_running(), "node {node} has ended");
             assert!(!self.listens(node), "node {node} listens");
         }
     }
@@ -87,7 +87,7 @@ impl Nodes {
     }
 
     fn connect(&self, node: usize) -> Client {
-        Client::new(TcpStream::connect(&self.addresses[node]).unwrap())
+        self.ring.connect(node)
     }
 
     fn fill(&self, node: usize) {
@@ -102,27 +102,8 @@ impl Nodes {
     }
 }
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in self.children.iter_mut().flatten() {
-            _ = child.kill();
-            _ = child.wait();
-        }
-        _ = std::fs::remove_dir_all(&self.folder);
-    }
-}
-
 fn keys() -> impl Iterator<Item = String> {
     (0..200).map(|number| format!("key{number}"))
-}
-
-#[track_caller]
-fn until(holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < end, "it has not come about");
-        sleep(Duration::from_millis(100));
-    }
 }
 
 /// Symptom: nodes with the same `--join` all waited for ever. Cause: none of them might found a ring. Cure: `--expect_nodes`.
@@ -237,7 +218,7 @@ fn a_node_that_has_left_stays_out_while_its_file_exists() {
 #[test]
 fn a_longer_failure_timeout_is_waited_for_and_may_differ_between_nodes() {
     let patient: &[&str] = &["--failure_timeout", "2000"];
-    let mut ring = ring_of(&["--cores", "1", "--redundancy", "2"], &[patient, &[], patient]);
+    let mut ring = Ring::joined_with(&["--cores", "1", "--redundancy", "2"], &[patient, &[], patient]);
     // The founder gets its part of the ring later than a node that joins, and in another way.
     for node in [0, 2] {
         let mut client = ring.connect(node);
@@ -250,7 +231,7 @@ fn a_longer_failure_timeout_is_waited_for_and_may_differ_between_nodes() {
         // A busy machine only makes it longer.
         assert!(begun.elapsed() > Duration::from_millis(1500), "{:?}", begun.elapsed());
         ring.signal(1, libc::SIGCONT);
-        settled(&ring, &[node]);
+        ring.settle(&[node]);
     }
     // Node 1 gives node 2 up during the pause, and node 0 does not.
     let load = work_while(&mut ring, &[0, 1], "mixed", |ring| {
@@ -261,7 +242,7 @@ fn a_longer_failure_timeout_is_waited_for_and_may_differ_between_nodes() {
     // A write may end with an error. No read may be stale, and no increment lost or doubled.
     let wrong: Vec<_> = load.wrong.iter().filter(|(_, what)| !what.contains("SERVER_ERROR")).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
     ring.expect_all(&[0, 1, 2], &load.stored);
 }
 
@@ -280,5 +261,5 @@ fn options_that_do_not_fit_together_are_refused() {
         assert!(matches!(&parsed, Err(Refusal::Wrong(sentence)) if sentence.contains(part)), "{line}: {parsed:?}");
     }
     let options = ["--join", "127.0.0.1:1", "--left_file", "/nonexistent/left"].map(String::from);
-    assert!(crate::ring::start(&addresses(1)[0], &options).unwrap_err().contains("cannot be written"));
+    assert!(support::ring::start(&addresses(1)[0], &options).unwrap_err().contains("cannot be written"));
 }

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::ring::Ring;
 use support::stories::mix;
 use support::stories::ordered::{self, connect, waiting};
+use support::wait::until;
 
 use super::disks::Disks;
 use super::{keys_of_all_groups, listed, serves};
-use crate::ring::Ring;
 
 /// A client that reads the copies of its own node.
 fn stale(node: &str) -> Redis {

@@ -4,9 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
+use support::ring::{PORT, Ring};
+use support::wait::until;
+
 use super::links::{counts_while, has_all, is_shared};
-use super::{listed, serves, until};
-use crate::ring::{PORT, Ring};
+use super::{listed, serves};
 
 /// The folder of a ring's secret and its nodes' disks. It must outlive the ring.
 pub struct Disks(PathBuf);

@@ -12,10 +12,12 @@ use std::time::Duration;
 use pbcache::peer::agreement::{Feature, Offer};
 use pbcache::peer::handshake::{Identity, Local, NONCE_BYTES};
 use pbcache::peer::stream::Stream;
+use support::node::Node;
+use support::ring::{self, Client, PORT, Ring};
+use support::wait::until;
 
-use super::{ORDERED, call, connect, joined, keys_of_all_groups, listed, reply, until};
+use super::{ORDERED, call, connect, joined, keys_of_all_groups, listed, reply};
 use crate::redis::collections::request;
-use crate::ring::{self, Client, PORT, Ring};
 
 /// Writes a key of every group through one node, and reads them through others.
 #[track_caller]
@@ -146,7 +148,7 @@ const ORDERED_CORE: u16 = 0xfffe;
 
 /// A real node, and the test as the only other member of its list.
 struct Mock {
-    node: std::process::Child,
+    _node: Node,
     listener: TcpListener,
     /// Of the node, and of the mock.
     ids: [String; 2],
@@ -158,7 +160,7 @@ impl Mock {
         let ids = [0, 1].map(|node| format!("{}:{PORT}", addresses[node]));
         let listener = TcpListener::bind(&ids[1]).unwrap();
         let options = format!("{} --ordered_prefix lock: --ringnode {}", ORDERED.join(" "), ids.join(","));
-        Self { node: ring::start(&addresses[0], &words(&options)).unwrap(), listener, ids }
+        Self { _node: ring::start(&addresses[0], &words(&options)).unwrap(), listener, ids }
     }
 
     /// The mock's side of a handshake, as a node of a ring with this id.
@@ -220,12 +222,6 @@ fn shake(socket: &mut TcpStream, stream: &mut Stream) -> Option<Identity> {
     }
 }
 
-impl Drop for Mock {
-    fn drop(&mut self) {
-        _ = self.node.kill().and_then(|()| self.node.wait());
-    }
-}
-
 #[test]
 fn a_link_that_is_garbled_or_silent_is_made_again() {
     let mock = Mock::start();
@@ -256,7 +252,7 @@ fn a_rolling_restart_gives_no_error() {
             ring.signal(node, libc::SIGTERM);
             assert!(ring.has_ended(node, Duration::from_secs(30)));
             ring.restart(node);
-            crate::changes::changing::settled(ring, &[node]);
+            ring.settle(&[node]);
         });
     }
     has_all(&ring, 2, "early");

@@ -3,15 +3,17 @@
 //! Lives here: these stories, and what operators see of them. Not here: faults by the thousand (`simulation`).
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use support::ports::free_port;
+use support::ring::{self, PORT, Ring};
+use support::wait::until;
 
-use super::{ORDERED, call, connect, joined, keys_of_all_groups, reply, until};
+use super::{ORDERED, call, connect, joined, keys_of_all_groups, reply};
 use crate::redis::collections::request;
-use crate::ring::{self, PORT, Ring};
 
 const COPIES: [&str; 2] = ["--redundancy", "2"];
 
@@ -129,10 +131,6 @@ fn get(port: u16, path: &str) -> String {
     format!("{} {}", &answer[9..12], answer.split_once("\r\n\r\n").unwrap().1)
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 #[test]
 fn an_operator_recovers_what_the_last_of_three_nodes_has() {
     let (mut ring, counters, admin) = (joined(2, &COPIES), Counters::default(), free_port());
@@ -183,11 +181,9 @@ fn the_first_node_of_a_list_is_ready_though_nothing_serves_yet() {
     let (id, absent) = (format!("{own}:{PORT}"), format!("{absent}:{PORT}"));
     let options: Vec<String> =
         [&ORDERED[..], &["--ringnode", &id, "--ringnode", &absent]].concat().into_iter().map(String::from).collect();
-    let mut child = ring::start(&own, &options).unwrap();
+    let _node = ring::start(&own, &options).unwrap();
     let orders = [&["wait", "ready", "60"][..], &["ordered"], &["ordered", "recover", "--force"], &["wait", "settled", "0"]];
     let [ready, table, recovery, settled] = orders.map(|words| ring::operate(&id, words));
-    child.kill().unwrap();
-    child.wait().unwrap();
     assert_eq!((ready.1, recovery.1, settled.1), (0, 0, 1), "{ready:?} {recovery:?} {settled:?}");
     assert_eq!(table.0.matches("  no majority  ").count(), 64, "{}", table.0);
     assert_eq!(recovery.0.matches("no replica is left").count(), 64, "{}", recovery.0);

@@ -8,10 +8,11 @@ mod links;
 mod members;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+
+use support::ring::{Client, Ring};
+use support::wait::until;
 
 use crate::redis::collections::request;
-use crate::ring::{Client, Ring};
 
 /// What every node here is started with.
 pub const ORDERED: [&str; 6] = ["--cores", "1", "--admin_port", "0", "--database", "2=ordered"];
@@ -25,7 +26,7 @@ pub fn listed(nodes: usize, options: &[&str]) -> Ring {
 
 /// A ring with a member table, which the first node founds and the others join. It is settled, and every group serves.
 pub fn joined(nodes: usize, options: &[&str]) -> Ring {
-    let ring = crate::changes::operator::ring_of(&[&ORDERED, options].concat(), &vec![&[][..]; nodes]);
+    let ring = Ring::joined_with(&[&ORDERED, options].concat(), &vec![&[][..]; nodes]);
     (0..nodes).for_each(|node| serves(&ring, node));
     ring
 }
@@ -77,15 +78,5 @@ pub fn reply(client: &mut Client) -> String {
         }
         (":" | "+", text) => text.into(),
         _ => line,
-    }
-}
-
-/// Waits for a condition.
-#[track_caller]
-pub fn until(mut has_come: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !has_come() {
-        assert!(Instant::now() < end, "the condition did not come true");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }

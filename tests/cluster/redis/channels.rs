@@ -1,14 +1,14 @@
 //! Published messages between the nodes of a ring, and other work of the control plane there.
 //!
-//! Lives here: their stories. Not here: how nodes are started (`ring`).
+//! Lives here: their stories. Not here: how nodes are started (`support::ring`).
 
 use std::time::Duration;
 
 use support::redis::Redis;
+use support::ring::{Client, Ring};
+use support::wait::until;
 
-use crate::changes::pins::until;
 use crate::redis::collections::ask;
-use crate::ring::{Client, Ring};
 
 fn subscriber(ring: &Ring, node: usize) -> Client {
     let mut client = ring.connect(node);
@@ -140,7 +140,7 @@ fn the_keys_that_info_tells_add_up_over_the_ring() {
 #[test]
 fn a_key_that_expires_is_told_once_in_the_whole_ring() {
     let ring = Ring::start(3, &["--cores", "2", "--redundancy", "2", "--redis_config", "notify-keyspace-events=Ex"]);
-    crate::changes::changing::settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     let channel = "__keyevent@1__:expired";
     let mut subscribers = [0, 1, 2].map(|node| ring.connect(node));
     subscribers.iter_mut().for_each(|subscriber| _ = ask(subscriber, &["SUBSCRIBE", channel]));

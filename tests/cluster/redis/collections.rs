@@ -1,6 +1,6 @@
 //! Long collections of Redis clients in a ring: they are as long as on a lone node, and outlive the node that has coordinated them.
 
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
 
 /// A command of a Redis client.
 pub fn request(words: &[&str]) -> Vec<u8> {

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use support::ring::{self, Client, Ring};
+
 use super::collections::{ask, request};
-use crate::changes::changing::settled;
-use crate::ring::{self, Client, Ring};
 
 fn client(ring: &Ring, node: usize) -> Client {
     let mut client = ring.connect(node);
@@ -102,11 +102,11 @@ fn a_node_with_exchanged_databases_gets_no_company() {
         assert_eq!(ask(&mut first, &command), ["OK"]);
     }
     let options = ["--cores", "1", "--join", &ring.id(0)].map(String::from);
-    let refusal = ring::start(&ring::addresses(1)[0], &options).map(|mut child| (child.kill(), child.wait())).unwrap_err();
+    let refusal = ring::start(&ring::addresses(1)[0], &options).unwrap_err();
     assert!(refusal.contains("undo that with SWAPDB 0 1"), "{refusal}");
     assert_eq!(ask(&mut first, &["SWAPDB", "0", "1"]), ["OK"]);
     let second = ring.join(0, &[]);
-    settled(&ring, &[second, 0]);
+    ring.settle(&[second, 0]);
     assert_eq!(ask(&mut client(&ring, second), &["GET", "key"]), ["value"]);
     assert!(first.line("SWAPDB 0 1\r\n").starts_with("-ERR SWAPDB is not possible in a ring"));
 }
@@ -118,7 +118,7 @@ fn the_size_of_a_database_stays_exact_while_nodes_come_and_go() {
     const KEYS: usize = 3000;
     let mut ring = Ring::found(&["--cores", "1", "--redundancy", "2"]);
     (0..2).for_each(|_| _ = ring.join(0, &[]));
-    settled(&ring, &[2, 1, 0]);
+    ring.settle(&[2, 1, 0]);
     let (mut counter, is_over) = (client(&ring, 0), AtomicBool::new(false));
     counter.send(&(0..KEYS).flat_map(|number| request(&["SET", &format!("key{number}"), "v"])).collect::<Vec<u8>>());
     (0..KEYS).for_each(|_| assert_eq!(counter.read_line(), "+OK"));
@@ -134,9 +134,9 @@ fn the_size_of_a_database_stays_exact_while_nodes_come_and_go() {
         let counting = scope.spawn(count);
         let changed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let fourth = ring.join(0, &["--node_id", "0"]);
-            settled(&ring, &[fourth, 0]);
+            ring.settle(&[fourth, 0]);
             assert_eq!(ring.operate(0, &["leave", &ring.id(2)]).1, 0);
-            settled(&ring, &[0]);
+            ring.settle(&[0]);
         }));
         is_over.store(true, Relaxed);
         changed.map(|()| counting.join().unwrap()).unwrap()

@@ -2,12 +2,13 @@
 //!
 //! Lives here: the rings. Not here: the stories (`support::stories::fields`), a ring with an older release (`simulation`).
 
-use support::redis::{Redis, until};
+use support::redis::Redis;
 use support::redis_server::{RedisServer, Release};
+use support::ring::Ring;
 use support::stories::{fields, ordered};
+use support::wait::until;
 
 use crate::ordered::listed;
-use crate::ring::Ring;
 
 const OPTIONS: [&str; 4] = ["--cores", "2", "--redundancy", "2"];
 

@@ -5,8 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::changes::changing::settled;
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
 
 /// A database and a name in it.
 type Name = (u8, String);
@@ -90,7 +89,7 @@ fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
     let names = names();
     set(&mut ring.connect(0), &names, 1);
     assert_eq!(ring.join(0, &[]), 1);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     expect(&ring, 1, &names, 1);
     for (node, database) in [(0, 0), (1, 3)] {
         let wanted = names.iter().filter(|name| name.0 == database).map(|name| name.1.clone()).collect();
@@ -102,13 +101,13 @@ fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
     set(&mut ring.connect(0), kept, 2);
     each(&mut ring.connect(0), gone, |name| vec!["DEL".into(), name.1.clone()], |_| Some(":1".into()));
     ring.signal(1, libc::SIGCONT);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     ring.kill(0);
     expect(&ring, 1, kept, 2);
     each(&mut ring.connect(1), gone, |name| vec!["GET".into(), name.1.clone()], |_| None);
     // One that has lost its memory gets everything.
     assert_eq!(ring.come_back_or_join(1), 0);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     ring.kill(1);
     expect(&ring, 0, kept, 2);
     let dumped = |client: &mut Client| {

@@ -1,9 +1,9 @@
 //! Commands on several keys in a ring of real nodes, and writes whose other owner is full.
 
 use support::random::Random;
+use support::ring::{Client, Ring};
 
 use super::collections::ask;
-use crate::ring::{Client, Ring};
 
 /// The words of the answer to a command that is written as one line.
 fn say(client: &mut Client, command: &str) -> Vec<String> {

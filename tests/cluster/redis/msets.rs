@@ -5,9 +5,9 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use support::redis::{Redis, until};
-
-use crate::ring::Ring;
+use support::redis::Redis;
+use support::ring::Ring;
+use support::wait::until;
 
 fn settled_ring(copies: &str) -> Ring {
     let ring = Ring::start(3, &["--cores", "2", "--redundancy", copies]);

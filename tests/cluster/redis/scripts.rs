@@ -4,10 +4,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::ring::Ring;
 use support::stories::scripts::{BUILT_TRANSFER, NAMED_TRANSFER, Stage, eval};
-
-use crate::ring::Ring;
+use support::wait::until;
 
 /// A settled ring in which database 1 is together, and the addresses of its nodes.
 fn start(count: usize, options: &[&str]) -> (Ring, Vec<String>) {

@@ -2,10 +2,9 @@
 //!
 //! Lives here: the choice of the master, and the messages about it. Not here: the forms of the replies (`node/switching/sentinel.rs`).
 
-use support::redis::{Redis, until};
-
-use crate::changes::changing::settled;
-use crate::ring::{PORT, Ring};
+use support::redis::Redis;
+use support::ring::{PORT, Ring};
+use support::wait::until;
 
 const REDIS_PORT: u16 = 21412;
 const SENTINEL_PORT: u16 = 21413;
@@ -64,7 +63,7 @@ fn the_master_changes_with_a_leave_and_a_drain_and_each_subscriber_hears_it_once
             assert_eq!(client.answer(), format!("message +switch-master m {old} {new}"));
         }
     };
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     assert_eq!(ring.operate(1, &["leave", &ring.id(0)]).1, 0);
     expect_switch(0, 1);
     ring.signal(1, libc::SIGTERM);

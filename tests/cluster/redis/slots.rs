@@ -2,10 +2,9 @@
 //!
 //! Lives here: the slots as clients are told them. Not here: the forms of the answers (`node/slots.rs`).
 
-use support::redis::{Redis, until};
-
-use crate::changes::changing::settled;
-use crate::ring::{PORT, Ring};
+use support::redis::Redis;
+use support::ring::{PORT, Ring};
+use support::wait::until;
 
 const OPTIONS: [&str; 6] = ["--cores", "1", "--redis_cluster", "even", "--redis_port", "21412"];
 
@@ -38,7 +37,7 @@ fn slots_follow_joins_deaths_and_departures() {
     expect_masters(&ring, &[0, 1, 2, front], &[0, 1, 2]);
     assert!(Redis::connect(&ring.id(front)).ask("CLUSTER NODES").ends_with(" myself,master - 0 0 4 connected\n"));
     // Slots follow a join before it is over at every node.
-    settled(&ring, &[0, 1, 2]);
+    ring.settle(&[0, 1, 2]);
     assert_eq!(ring.operate(0, &["leave", &ring.id(1)]).1, 0);
     expect_masters(&ring, &[0, 2, front], &[0, 2]);
     ring.kill(2);

@@ -4,9 +4,8 @@
 
 use support::redis::Redis;
 use support::redis_server::{RedisServer, Release};
+use support::ring::Ring;
 use support::stories::{newer_streams, streams};
-
-use crate::ring::Ring;
 
 fn settled_ring(copies: &str) -> Ring {
     let ring = Ring::start(2, &["--cores", "2", "--redundancy", copies]);

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::near::until;
-use crate::ring::{Client, Ring};
+use support::ring::{Client, Ring};
+use support::wait::until;
 
 /// A connection, and the keys that it was told of; `*` for all.
 struct Listener {

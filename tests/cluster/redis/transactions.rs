@@ -2,9 +2,8 @@
 //!
 //! Lives here: the rings. Not here: the stories (`support::stories`).
 
+use support::ring::Ring;
 use support::stories::{postponed, quiet};
-
-use crate::ring::Ring;
 
 #[test]
 fn commands_about_the_connection_take_effect_with_their_transaction() {

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::ring::Ring;
 use support::stories::queues;
-
-use crate::ring::Ring;
+use support::wait::until;
 
 /// Tells a story to two nodes, with one copy and with two.
 fn with_each_ring(story: impl Fn(&str, &str)) {

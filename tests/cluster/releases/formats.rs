@@ -135,7 +135,7 @@ fn the_questions_for_a_note_and_for_upstreams_keep_their_bytes() {
     std::fs::write(format!("{folder}.pbcache-folder"), format!("1 {id} flat\n")).unwrap();
     let url = format!("file://{}", folder.replace(' ', "%20"));
     let rule = &format!("u:/ttl=60/stale=5/stale_if_away=7/absent=3/away=error/write=through/cache_control=ignore={url}")[..];
-    let nodes = [&["--note", "http://app", "--upstream", rule][..], &[]].map(crate::ring::Ring::found);
+    let nodes = [&["--note", "http://app", "--upstream", rule][..], &[]].map(support::ring::Ring::found);
     let identity = Identity { view: 0, buckets: 0, redundancy: 0, together: 0, target_core: 0, ..local("operator-1").identity };
     let arena = Arena::new(8 << 20, 8 << 20, 1).unwrap();
     let caller = Caller { identity, key: None, source: None, arena, patience: Duration::from_secs(30) };

@@ -1,16 +1,14 @@
 //! A ring with two copies whose nodes each have a program and options of their own.
 //!
-//! Lives here: starting and replacing them. Not here: clients (`ring`), what is expected of them.
+//! Lives here: starting and replacing them. Not here: clients (`support::ring`), what is expected of them.
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use crate::ring::{self, Client, PORT};
-
-/// The program of this build.
-pub const CURRENT: &str = env!("CARGO_BIN_EXE_pbcache");
+use support::node;
+use support::process::RunToEnd;
+use support::redis_server::Folder;
+use support::ring::{Client, PORT, Ring};
 
 /// How the nodes know of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,19 +21,16 @@ pub enum Membership {
 
 pub struct Nodes {
     membership: Membership,
-    addresses: Vec<String>,
-    children: Vec<Option<Child>>,
-    folder: PathBuf,
+    ring: Ring,
+    folder: Folder,
 }
 
 impl Nodes {
     /// Starts a node for each program and its options, and waits until all are settled.
     pub fn start(membership: Membership, nodes: &[(&str, &[&str])]) -> Self {
-        let addresses = ring::addresses(nodes.len());
-        let folder = std::env::temp_dir().join(format!("pbcache-releases-{}-{}", std::process::id(), addresses[0]));
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("secret"), "swordfish under the bridge of sighs\n").unwrap();
-        let mut ring = Self { membership, addresses, children: nodes.iter().map(|_| None).collect(), folder };
+        let folder = Folder::new();
+        std::fs::write(folder.path().join("secret"), "swordfish under the bridge of sighs\n").unwrap();
+        let mut ring = Self { membership, ring: Ring::unstarted(nodes.len()), folder };
         nodes.iter().enumerate().for_each(|(node, (program, options))| ring.spawn(node, program, options));
         ring.settle(nodes.len() - 1);
         ring
@@ -43,38 +38,33 @@ impl Nodes {
 
     /// Stops a node as an operator does, starts it again, and waits until all are settled.
     pub fn replace(&mut self, node: usize, program: &str, options: &[&str]) {
-        let mut child = self.children[node].take().unwrap();
-        // SAFETY: a signal to a process that this test started and has not waited for.
-        assert_eq!(unsafe { libc::kill(child.id() as i32, libc::SIGTERM) }, 0);
-        assert!(child.wait().unwrap().success(), "node {node} has ended badly");
+        self.ring.node(node).stop();
         self.spawn(node, program, options);
         self.settle(node);
     }
 
     fn spawn(&mut self, node: usize, program: &str, options: &[&str]) {
         let mut command = Command::new(program);
-        command.args(["--ip", &self.addresses[node], "--port", &PORT.to_string(), "--cores", &(1 + node % 2).to_string()]);
+        command.args(["--ip", self.ring.ip(node), "--port", &PORT.to_string(), "--cores", &(1 + node % 2).to_string()]);
         command.args(["--admin_port", "0", "--redundancy", "2", "--handoff_rate", "0", "--disable_tuning_hint"]).args(options);
         if self.membership == Membership::List {
-            command.args((0..self.addresses.len()).flat_map(|node| ["--ringnode".into(), self.id(node)]));
+            command.args((0..self.ring.nodes_count()).flat_map(|node| ["--ringnode".into(), self.id(node)]));
         } else {
-            command.arg("--cluster_secret_file").arg(self.folder.join("secret"));
-            command.arg("--data_dir").arg(self.folder.join(node.to_string()));
-            command
-                .args(self.children.iter().position(Option::is_some).iter().flat_map(|&seed| ["--join".into(), self.id(seed)]));
+            command.arg("--cluster_secret_file").arg(self.folder.path().join("secret"));
+            command.arg("--data_dir").arg(self.folder.path().join(node.to_string()));
+            let seed = (0..self.ring.nodes_count()).find(|&other| !self.ring.has_ended(other, Duration::ZERO));
+            command.args(seed.iter().flat_map(|&seed| ["--join".into(), self.id(seed)]));
         }
-        let log = std::fs::File::options().create(true).append(true).open(self.folder.join("log")).unwrap();
-        let child =
-            self.children[node].insert(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap());
-        let has_started = BufReader::new(child.stdout.take().unwrap()).lines().next().is_some();
-        assert!(has_started, "node {node} does not start");
+        let log = std::fs::File::options().create(true).append(true).open(self.folder.path().join("log")).unwrap();
+        command.stdin(Stdio::null()).stderr(log);
+        self.ring.spawn(node, command);
     }
 
     /// Asks the node that was started last first: nodes of 0.1.0 do not wait for one that they take to be away.
     fn settle(&self, last: usize) {
-        for node in std::iter::once(last).chain(0..self.addresses.len()) {
+        for node in std::iter::once(last).chain(0..self.ring.nodes_count()) {
             if self.membership == Membership::Table {
-                self.operate(CURRENT, node, &["wait", "settled", "60"]);
+                self.operate(node::program(), node, &["wait", "settled", "60"]);
             }
             assert_eq!(self.connect(node).settled(60), "yes", "node {node}");
         }
@@ -87,19 +77,19 @@ impl Nodes {
             .arg("ring")
             .args(words)
             .args(["--node", &self.id(node), "--cluster_secret_file"])
-            .arg(self.folder.join("secret"));
-        let output = command.output().unwrap();
+            .arg(self.folder.path().join("secret"));
+        let output = command.run_to_end();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{words:?} at node {node}: {said}");
         said
     }
 
     pub fn id(&self, node: usize) -> String {
-        format!("{}:{PORT}", self.addresses[node])
+        self.ring.id(node)
     }
 
     pub fn connect(&self, node: usize) -> Client {
-        Client::new(TcpStream::connect(self.id(node)).unwrap())
+        self.ring.connect(node)
     }
 
     /// A key whose first owner is this node.
@@ -115,7 +105,7 @@ impl Nodes {
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 }
 
@@ -124,10 +114,5 @@ impl Drop for Nodes {
         if std::thread::panicking() {
             println!("{}", self.log());
         }
-        for child in self.children.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }

@@ -11,11 +11,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
 use pbcache::call::batch::NOT_SHARED;
+use support::node;
+use support::ring::{Client, value_of};
 
-use super::nodes::{CURRENT, Membership, Nodes};
+use super::nodes::{Membership, Nodes};
 use super::options::{RAISED, TOO_LARGE, expect_long, set_long};
 use crate::redis::collections::ask;
-use crate::ring::{Client, value_of};
 
 /// Keys of each type; the first two collections are long enough to travel in parts.
 const KEYS_COUNT: usize = 6;
@@ -97,7 +98,7 @@ fn expect_control_connections(nodes: &Nodes, membership: Membership) {
             println!("node {listening_node} waits for the message of node {node}");
             assert_eq!([(); 7].map(|()| listener.read_line())[6], message);
         }
-        for program in [CURRENT, &previous()].into_iter().filter(|_| membership == Membership::Table) {
+        for program in [node::program(), &previous()].into_iter().filter(|_| membership == Membership::Table) {
             let status = nodes.operate(program, node, &["status"]);
             assert!((0..3).all(|member| status.contains(&nodes.id(member))), "{status}");
         }
@@ -110,7 +111,7 @@ fn upgrade(membership: Membership, order: [usize; 3]) {
     let previous = previous();
     let mut nodes = Nodes::start(membership, &[(previous.as_str(), &[][..]); 3]);
     (0..3).for_each(|node| write(&nodes, node, node));
-    let steps = order.map(|node| (node, CURRENT)).into_iter().chain([(order[0], previous.as_str())]);
+    let steps = order.map(|node| (node, node::program())).into_iter().chain([(order[0], previous.as_str())]);
     for (step, (replaced, program)) in (1..).zip(steps) {
         println!("node {replaced} becomes {program}");
         nodes.replace(replaced, program, &[]);
@@ -169,7 +170,7 @@ fn upgrade_of_folders_under_load_loses_nothing() {
                 scope.spawn(move || load(client, &counter, is_done))
             });
             // A failed replacement must end the load too.
-            let replacement = scope.spawn(|| nodes.replace(replaced, CURRENT, LOGGED)).join();
+            let replacement = scope.spawn(|| nodes.replace(replaced, node::program(), LOGGED)).join();
             is_done.store(true, Relaxed);
             loads.into_iter().for_each(|load| keys.extend(load.join().unwrap()));
             replacement.unwrap();
@@ -195,7 +196,7 @@ fn upgrade_of_folders_under_load_loses_nothing() {
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_lets_nodes_of_either_release_join_the_other() {
     let previous = previous();
-    for programs in [[CURRENT, &previous, CURRENT], [&previous, CURRENT, &previous]] {
+    for programs in [[node::program(), &previous, node::program()], [&previous, node::program(), &previous]] {
         let nodes = Nodes::start(Membership::Table, &programs.map(|program| (program, &[][..])));
         (0..3).for_each(|node| write(&nodes, node, node));
         (0..3).for_each(|node| expect(&nodes, node, 3));
@@ -206,11 +207,11 @@ fn upgrade_lets_nodes_of_either_release_join_the_other() {
 #[test]
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_that_raises_max_item_size_breaks_no_link() {
-    let mut nodes = Nodes::start(Membership::List, &[(CURRENT, RAISED), (&previous(), &[])]);
+    let mut nodes = Nodes::start(Membership::List, &[(node::program(), RAISED), (&previous(), &[])]);
     assert_eq!(set_long(&nodes, 0, &nodes.key_of(1, "long")), TOO_LARGE);
     let key = nodes.key_of(0, "long");
     assert_eq!(set_long(&nodes, 0, &key), TOO_LARGE, "it would have one copy only");
-    nodes.replace(1, CURRENT, RAISED);
+    nodes.replace(1, node::program(), RAISED);
     assert_eq!(set_long(&nodes, 0, &key), "STORED");
     nodes.replace(1, &previous(), &[]);
     expect_long(&nodes, &key);
@@ -224,7 +225,9 @@ fn upgrade_keeps_long_values_whatever_the_new_max_item_size() {
     let mut nodes = Nodes::start(Membership::List, &[(previous.as_str(), RAISED); 2]);
     let keys = [0, 1].map(|node| nodes.key_of(node, "long"));
     keys.iter().for_each(|key| assert_eq!(set_long(&nodes, 0, key), "STORED"));
-    for (node, program, options) in [(0, CURRENT, &[][..]), (1, &previous, RAISED), (0, CURRENT, RAISED), (1, CURRENT, &[])] {
+    for (node, program, options) in
+        [(0, node::program(), &[][..]), (1, &previous, RAISED), (0, node::program(), RAISED), (1, node::program(), &[])]
+    {
         nodes.replace(node, program, options);
         keys.iter().for_each(|key| expect_long(&nodes, key));
     }
@@ -235,7 +238,7 @@ fn upgrade_keeps_long_values_whatever_the_new_max_item_size() {
 #[test]
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_answers_a_newer_command_rightly_or_with_an_error() {
-    let nodes = Nodes::start(Membership::List, &[(CURRENT, &[]), (&previous(), &[])]);
+    let nodes = Nodes::start(Membership::List, &[(node::program(), &[]), (&previous(), &[])]);
     let (key, mut client) = (nodes.key_of(1, "ranking"), nodes.connect(0));
     ask(&mut client, &["ZADD", &key, "5", "member"]);
     assert_eq!(ask(&mut client, &["ZRANK", &key, "member"]), ["0"]);
@@ -247,7 +250,7 @@ fn upgrade_answers_a_newer_command_rightly_or_with_an_error() {
 #[test]
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_runs_a_script_whole_or_not_at_all() {
-    let nodes = Nodes::start(Membership::List, &[(CURRENT, &[]), (&previous(), &[])]);
+    let nodes = Nodes::start(Membership::List, &[(node::program(), &[]), (&previous(), &[])]);
     let (keys, mut client) = ([0, 1].map(|node| nodes.key_of(node, "n")), nodes.connect(0));
     assert_eq!(client.line("SCRIPT LOAD return\r\n"), "$40");
     client.read_line();

@@ -6,9 +6,10 @@ use pbcache::limits::MEMBER_RECORDS_MAX;
 use pbcache::membership::driver::{self, Start};
 use pbcache::membership::table::{Record, RingRecord, State, Table};
 use pbcache::placement::NodeId;
+use support::ring::Ring;
+use support::wait::until;
 
-use super::{expect_ready, until};
-use crate::ring::Ring;
+use super::expect_ready;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -47,7 +48,7 @@ fn a_front_node_that_stays_away_is_removed() {
     let mut ring = Ring::found(&["--cores", "1", "--removal_after", "2"]);
     let front = ring.join(0, &["--front"]);
     expect_ready(&ring, front);
-    until("gossip hears it", || ring.member(0, front)["reach"] == "up");
+    until(|| ring.member(0, front)["reach"] == "up");
     ring.signal(front, libc::SIGTERM);
-    until("it is removed", || ring.member(0, front)["state"] == "removed");
+    until(|| ring.member(0, front)["state"] == "removed");
 }

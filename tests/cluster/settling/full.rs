@@ -4,9 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::until;
+use support::ring::{Client, Ring};
+use support::wait::until;
+
 use crate::redis::collections::{ask, request};
-use crate::ring::{Client, Ring};
 
 /// Too long for a connection's buffer, so a node needs memory to receive it.
 const LONG_BYTES: usize = 100_000;
@@ -21,7 +22,7 @@ fn start(nodes: usize, policy: &[&str]) -> Ring {
 }
 
 fn wait_ready(ring: &Ring, node: usize) {
-    until("the node is ready", || ring.connect(node).line("GET /_/readyz HTTP/1.0\r\n\r\n").contains(" 200 "));
+    until(|| ring.connect(node).line("GET /_/readyz HTTP/1.0\r\n\r\n").contains(" 200 "));
 }
 
 /// Sends a command for one new key after another, until `refusals_count` were refused. Returns the acknowledged keys.
@@ -113,7 +114,7 @@ fn a_small_owner_bounds_its_overdraft_and_its_hints_wait_for_deletes() {
         client.send(&request(&["SET", key, &value]));
         client.read_line();
     }
-    until("the hints pause", || {
+    until(|| {
         let (before, begun) = (figure(&ring, 1, "bytes_read"), Instant::now());
         std::thread::sleep(Duration::from_secs(1));
         // Four hints of each of four cores, four times a second, are 6.4 MB.
@@ -123,6 +124,6 @@ fn a_small_owner_bounds_its_overdraft_and_its_hints_wait_for_deletes() {
     assert!(stored_bytes < limit_bytes + limit_bytes / 10, "{stored_bytes} of {limit_bytes}");
     assert!(figure(&ring, 1, "curr_items") < figure(&ring, 0, "curr_items"), "no hint waits");
     first.iter().for_each(|key| assert_eq!(ask(&mut client, &["DEL", key]), ["1"]));
-    until("the hints have arrived", || ring.operate(0, &["wait", "settled", "0"]).1 == 0);
+    until(|| ring.operate(0, &["wait", "settled", "0"]).1 == 0);
     assert_eq!(figure(&ring, 1, "curr_items"), figure(&ring, 0, "curr_items"));
 }

@@ -2,56 +2,33 @@
 //!
 //! Lives here: these stories. Not here: when a ring is settled (`settling`).
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use pbcache::node::options::Options;
 use pbcache::node::ring::secret;
 use pbcache::node::{Ending, Node};
+use support::node::{Node as NodeProcess, program};
+use support::ring::{Client, PORT, Ring, addresses, operate};
 
-use super::{WAIT, until};
-use crate::changes::changing::settled;
-use crate::ring::{Client, PORT, Ring, addresses, operate};
+use super::WAIT;
 
-/// A node that is killed when the test ends.
-pub struct Process(pub Child);
-
-impl Process {
-    /// Returns when the node listens.
-    pub fn start(address: &str, options: &[&str]) -> Self {
-        Self::listening(&mut command(address, options))
-    }
-
-    fn listening(command: &mut Command) -> Self {
-        let (mut process, mut line) = (Self(command.spawn().unwrap()), String::new());
-        BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.contains("listens"), "{}", process.terminate());
-        process
-    }
-
-    /// SIGTERM, which must end it well. Returns the rest of its log.
-    fn terminate(&mut self) -> String {
-        // SAFETY: a signal to a process that this test started and has not waited for.
-        assert_eq!(unsafe { libc::kill(self.0.id() as i32, libc::SIGTERM) }, 0);
-        until("the node ends", || self.0.try_wait().unwrap().is_some());
-        let mut log = String::new();
-        self.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-        assert_eq!(self.0.wait().unwrap().code(), Some(0), "{log}");
-        log
-    }
+/// Returns when the node listens. Its standard error is left to the caller.
+pub fn start(address: &str, options: &[&str]) -> NodeProcess {
+    listening(&mut command(address, options))
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+fn listening(command: &mut Command) -> NodeProcess {
+    let mut node = NodeProcess::launch(command, PORT);
+    assert!(node.child.first_line().contains("listens"), "{}", node.stop());
+    node
 }
 
 fn command(address: &str, options: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(program());
     command.args(["--ip", address, "--port", &PORT.to_string(), "--cores", "1", "--memory_size", "64"]).args(options);
     command.env_remove("RUST_LOG").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
@@ -65,10 +42,10 @@ fn temporary(name: &str) -> PathBuf {
 #[test]
 fn a_signal_ends_a_node_that_waits_for_its_seed() {
     let places = addresses(2);
-    let mut node = Process(command(&places[0], &["--join", &format!("{}:{PORT}", places[1])]).spawn().unwrap());
-    let mut log = BufReader::new(node.0.stderr.as_mut().unwrap()).lines();
+    let mut node = NodeProcess::launch(&mut command(&places[0], &["--join", &format!("{}:{PORT}", places[1])]), PORT);
+    let mut log = BufReader::new(node.child.stderr.as_mut().unwrap()).lines();
     assert!(log.any(|line| line.unwrap().contains("does not listen until one answers")));
-    assert!(node.terminate().contains("before it joined"));
+    assert!(node.stop().contains("before it joined"));
 }
 
 /// Symptom: systemd killed a node in the middle of its stop. Cause: `--drain_delay` used up the unit's time. Cure: the node asks for more.
@@ -76,7 +53,7 @@ fn a_signal_ends_a_node_that_waits_for_its_seed() {
 fn a_stop_asks_the_supervisor_for_its_time() {
     let path = temporary("stop-notify");
     let supervisor = UnixDatagram::bind(&path).unwrap();
-    Process::listening(command(&addresses(1)[0], &["--drain_delay", "1"]).env("NOTIFY_SOCKET", &path)).terminate();
+    listening(command(&addresses(1)[0], &["--drain_delay", "1"]).env("NOTIFY_SOCKET", &path)).stop();
     std::fs::remove_file(path).unwrap();
     supervisor.set_nonblocking(true).unwrap();
     for wanted in ["READY=1", "STOPPING=1", "EXTEND_TIMEOUT_USEC=31000000"] {
@@ -91,10 +68,10 @@ fn a_stop_asks_the_supervisor_for_its_time() {
 fn verbosity_raises_and_lowers_the_level_of_the_log() {
     for (levels, is_logged) in [(&[1][..], true), (&[1, 0], false)] {
         let place = &addresses(1)[0];
-        let mut node = Process::start(place, &[]);
+        let mut node = start(place, &[]);
         let mut client = Client::new(TcpStream::connect((place.as_str(), PORT)).unwrap());
         levels.iter().for_each(|level| assert_eq!(client.line(&format!("verbosity {level}\r\n")), "OK"));
-        assert_eq!(node.terminate().contains("draining"), is_logged, "{levels:?}");
+        assert_eq!(node.stop().contains("draining"), is_logged, "{levels:?}");
     }
 }
 
@@ -144,5 +121,5 @@ fn a_node_that_leaves_tells_its_host_and_does_not_end_it() {
     assert_eq!(operate(&id, &["leave", "--force"]).1, 0);
     assert_eq!(node.endings().recv_timeout(WAIT), Ok(Ending::Left));
     node.stop();
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
 }

@@ -5,9 +5,10 @@
 use std::io::{BufRead, BufReader};
 use std::sync::mpsc::channel;
 
+use support::ring::{PORT, addresses, operate};
+
 use super::WAIT;
-use super::life::Process;
-use crate::ring::{PORT, addresses, operate};
+use super::life;
 
 /// Symptom: one killed node gave a warning from each core, its return another one, and a join none. Cause: each core logged its own links.
 /// Cure: the node logs each change once.
@@ -16,8 +17,8 @@ fn each_change_of_a_member_is_one_line() {
     let places = addresses(3);
     let options = ["--cores", "3", "--admin_port", "0", "--disable_tuning_hint"];
     let seed = format!("{}:{PORT}", places[0]);
-    let mut first = Process::start(&places[0], &[&options[..], &["--redundancy", "2"]].concat());
-    let (log, (sender, lines)) = (BufReader::new(first.0.stderr.take().unwrap()), channel());
+    let mut first = life::start(&places[0], &[&options[..], &["--redundancy", "2"]].concat());
+    let (log, (sender, lines)) = (BufReader::new(first.child.stderr.take().unwrap()), channel());
     std::thread::spawn(move || log.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
     // Any line between two expected ones fails the test.
     let expect = |part: &str| {
@@ -26,7 +27,7 @@ fn each_change_of_a_member_is_one_line() {
         assert!(line.contains(" INFO ") && line.contains(part), "'{part}' is not in: {line}");
     };
     let expect_of = |node: usize, change: &str| expect(&format!("member {}:{PORT} {change}", places[node]));
-    let join = |node: usize| Process::start(&places[node], &[&options[..], &["--join", &seed]].concat());
+    let join = |node: usize| life::start(&places[node], &[&options[..], &["--join", &seed]].concat());
     let order = |words: &[&str]| {
         let (text, code) = operate(&seed, words);
         assert_eq!(code, 0, "{words:?}: {text}");
@@ -53,6 +54,6 @@ fn each_change_of_a_member_is_one_line() {
     expect_of(2, "is unreachable: ");
     order(&["remove", &format!("{}:{PORT}", places[2]), "--force"]);
     expect_of(2, "was removed from the ring by an operator");
-    support::signals::send(&first.0, libc::SIGTERM);
+    support::signals::send(&first.child, libc::SIGTERM);
     expect("stopping: received SIGTERM");
 }

@@ -1,6 +1,6 @@
 //! When a ring calls itself settled and a node ready, with real nodes that are killed, stand still, or refuse each other.
 //!
-//! Lives here: these stories. Not here: how nodes are started (`ring`), start and end of a process (`life`), nodes that have gone (`departures`).
+//! Lives here: these stories. Not here: how nodes are started (`support::ring`), start and end of a process (`life`), nodes that have gone (`departures`).
 
 mod departures;
 mod full;
@@ -10,31 +10,19 @@ mod room;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::ring::{PORT, Ring, addresses};
-use crate::changes::changing::settled;
+use support::node::Node;
+use support::ring::{PORT, Ring, addresses};
+use support::wait::until;
 
 const TWO_COPIES: [&str; 4] = ["--cores", "1", "--redundancy", "2"];
 /// Long enough for anything here on a loaded machine.
 const WAIT: Duration = Duration::from_secs(60);
 
-#[track_caller]
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < WAIT, "it takes too long: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Nodes with a member table. One that is started again joins the first.
 fn joined(nodes: usize) -> Ring {
-    let mut ring = Ring::found(&TWO_COPIES);
-    for node in 1..nodes {
-        ring.join(0, &[]);
-        settled(&ring, &[node]);
-    }
+    let mut ring = Ring::joined(nodes, &TWO_COPIES);
     ring.options_of_all(&[&TWO_COPIES[..], &["--join", &ring.id(0)]].concat());
     ring
 }
@@ -49,7 +37,7 @@ fn fill(ring: &Ring, node: usize) -> Vec<String> {
 /// Both ways to ask say no every time, and come to name the node.
 #[track_caller]
 fn expect_waiting(ring: &Ring, asked: usize, missing: usize) {
-    until("the missing node is named", || {
+    until(|| {
         let stats = ring.connect(asked).stats("handoff wait 0");
         assert_eq!(stats.last().unwrap(), &("settled".into(), "no".into()));
         let told = ring.json(asked, &["wait", "settled", "0"]);
@@ -70,7 +58,7 @@ fn a_ring_is_not_settled_while_a_member_is_down() {
     for mut ring in [joined(3), Ring::start(3, &TWO_COPIES)] {
         let keys = fill(&ring, 0);
         for node in [1, 2] {
-            settled(&ring, &[0]);
+            ring.settle(&[0]);
             ring.kill(node);
             expect_waiting(&ring, 0, node);
             expect_ready(&ring, 0);
@@ -93,14 +81,14 @@ fn a_ring_is_not_settled_while_a_member_is_down() {
 #[test]
 fn a_settled_ring_shows_its_members_as_up_and_of_one_view() {
     let mut ring = joined(3);
-    until("both peers have this view", || {
+    until(|| {
         let stats = ring.connect(0).stats("peers");
         stats.iter().filter(|(name, value)| name.ends_with(":same_view") && value == "yes").count() == 2
     });
     ring.kill(2);
     expect_waiting(&ring, 0, 2);
     ring.restart(2);
-    until("the ring is settled", || {
+    until(|| {
         let status = ring.json(0, &["status"]);
         let is_up = |node: &serde_json::Value| node["reach"] == "up" || node["reach"] == "here";
         assert!(status["settled"] != true || status["nodes"].as_array().unwrap().iter().all(is_up), "{status}");
@@ -118,14 +106,14 @@ fn a_node_that_owes_nothing_waits_for_the_debts_of_others() {
             assert_eq!(client.set(&key), "STORED");
         }
     }
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
     assert_eq!(ring.operate(1, &["pace", "1"]).1, 0);
     ring.kill(2);
     ring.restart(2);
     assert_eq!(client.settled(2), "no");
     expect_waiting(&ring, 0, 2);
     assert_eq!(ring.operate(1, &["pace", "0"]).1, 0);
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
 }
 
 /// Symptom: the founder, started again with the same options, called an empty ring of its own settled. Cause: it knew nobody, and nobody told it.
@@ -134,11 +122,11 @@ fn a_node_that_owes_nothing_waits_for_the_debts_of_others() {
 fn a_founder_that_is_started_again_finds_its_ring() {
     let mut ring = joined(2);
     let keys = fill(&ring, 1);
-    settled(&ring, &[1]);
+    ring.settle(&[1]);
     ring.kill(0);
     ring.options_of_all(&TWO_COPIES);
     ring.restart(0);
-    settled(&ring, &[1, 0]);
+    ring.settle(&[1, 0]);
     ring.kill(1);
     ring.expect_all(&[0], &keys);
 }
@@ -151,10 +139,10 @@ fn a_founder_that_is_started_again_is_ready_only_with_its_items() {
     let options = [&TWO_COPIES[..], &["--admin_ip", "{ip}", "--admin_port", &admin]].concat();
     let mut ring = Ring::found(&options);
     let host = ring.id(0).replace(&format!(":{PORT}"), "");
-    until("a founder that nobody calls is ready", || readyz(&host).contains(" 200 "));
+    until(|| readyz(&host).contains(" 200 "));
     ring.join(0, &[]);
     let keys = fill(&ring, 1);
-    settled(&ring, &[1]);
+    ring.settle(&[1]);
     ring.kill(0);
     // No call comes before the probes.
     ring.signal(1, libc::SIGSTOP);
@@ -165,7 +153,7 @@ fn a_founder_that_is_started_again_is_ready_only_with_its_items() {
         answers.iter().all(|answer| answer.contains(" 503 ")) && answers[1].contains("may belong to a ring"),
         "{answers:?}"
     );
-    until("ready in its former ring", || ring.operate(0, &["wait", "ready", "5"]).1 == 0);
+    until(|| ring.operate(0, &["wait", "ready", "5"]).1 == 0);
     ring.kill(1);
     ring.expect_all(&[0], &keys);
 }
@@ -186,14 +174,14 @@ fn a_front_node_is_ready_and_answers_with_one_owner_and_with_two() {
     let mut ring = Ring::found(&["--cores", "2"]);
     let front = ring.join(0, &["--front"]);
     expect_ready(&ring, front);
-    settled(&ring, &[front]);
+    ring.settle(&[front]);
     let keys = fill(&ring, front);
     ring.expect_all(&[0, front], &keys);
     let second = ring.join(0, &[]);
-    settled(&ring, &[second, front]);
+    ring.settle(&[second, front]);
     expect_ready(&ring, front);
     ring.kill(front);
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
 }
 
 /// Symptom: `ring status` was refused by nodes of `--ringnode`. Cause: nobody took orders there. Cure: orders that only look are answered.
@@ -201,7 +189,7 @@ fn a_front_node_is_ready_and_answers_with_one_owner_and_with_two() {
 fn an_explicit_list_tells_its_status() {
     let ring = Ring::start(2, &TWO_COPIES);
     fill(&ring, 0);
-    until("figures of the other node", || {
+    until(|| {
         let other = ring.member(0, 1);
         other["items"] == 200 && other["reach"] == "up" && other["share"] == 50.0
     });
@@ -228,7 +216,7 @@ fn a_ring_is_copied_with_flags_and_expiry_and_newer_writes_stay() {
         assert!(source.line(&format!("{store}\r\nx\r\n")).starts_with("HD"));
     }
     assert_eq!(target.set("newer"), "STORED");
-    settled(&old, &[0]);
+    old.settle(&[0]);
     assert_eq!(new.json(0, &["copy", &old.id(1)])["copied"], 202);
     new.expect_all(&[0], &[keys, vec!["newer".into()]].concat());
     let mut left_s = |key: &str| target.line(&format!("mg {key} t\r\n"))["HD t".len()..].parse::<i64>().unwrap();
@@ -249,10 +237,10 @@ fn readyz(address: &str) -> String {
 }
 
 /// A node of a list with these addresses, with an admin listener.
-fn listed(address: &str, list: &[String], more: &[&str]) -> life::Process {
+fn listed(address: &str, list: &[String], more: &[&str]) -> Node {
     let (list, admin) =
         (list.iter().map(|node| format!("{node}:{PORT}")).collect::<Vec<_>>().join(","), (PORT + 1).to_string());
-    life::Process::start(address, &[&["--ringnode", &list, "--admin_ip", address, "--admin_port", &admin], more].concat())
+    life::start(address, &[&["--ringnode", &list, "--admin_ip", address, "--admin_port", &admin], more].concat())
 }
 
 /// Symptom: nodes that refused each other all said "ready" and "settled". Cause: a refusal counted like a node that is down. Cure: readiness
@@ -263,15 +251,15 @@ fn members_that_refuse_each_other_are_not_ready_but_strangers_change_nothing() {
     let _first = listed(&places[0], &places[..2], &[]);
     let second = listed(&places[1], &places[..2], &["--buckets", "77"]);
     for place in &places[..2] {
-        until("the refusal is told", || readyz(place).contains("--buckets"));
+        until(|| readyz(place).contains("--buckets"));
         assert!(readyz(place).contains(" 503 "));
-        let (text, code) = super::ring::operate(&format!("{place}:{PORT}"), &["wait", "ready", "1"]);
+        let (text, code) = support::ring::operate(&format!("{place}:{PORT}"), &["wait", "ready", "1"]);
         assert!(code == 1 && text.contains("not ready, not settled"), "{text}");
     }
     drop(second);
-    until("ready while the other node is merely down", || readyz(&places[0]).contains(" 200 "));
+    until(|| readyz(&places[0]).contains(" 200 "));
     let _stranger = listed(&places[2], &places, &["--buckets", "77"]);
-    until("the stranger is refused", || readyz(&places[2]).contains("--buckets"));
+    until(|| readyz(&places[2]).contains("--buckets"));
     assert!(readyz(&places[0]).contains(" 200 "));
 }
 
@@ -288,6 +276,6 @@ fn a_member_of_the_first_release_is_named_and_another_server_is_only_absent() {
             }
         });
         let _node = listed(&places[0], &places, &[]);
-        until(wanted, || readyz(&places[0]).contains(wanted));
+        until(|| readyz(&places[0]).contains(wanted));
     }
 }

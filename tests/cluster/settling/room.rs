@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{readyz, until};
-use crate::changes::changing::settled;
+use support::ring::{Client, PORT, Ring};
+use support::wait::until;
+
+use super::readyz;
 use crate::changes::operator::{obeyed, refused};
 use crate::redis::collections::{answer, ask, request};
-use crate::ring::{Client, PORT, Ring};
 
 const KEPT: [&str; 4] = ["--cores", "2", "--database", "1=keep"];
 
@@ -54,8 +55,8 @@ fn fill(ring: &Ring, keys: usize, value_bytes: usize) {
 #[track_caller]
 fn expect_held(ring: &Ring, receiver: usize, cause: &str, keys: usize) {
     let sentence = format!("{} {cause}", ring.id(receiver));
-    until(cause, || ring.json(0, &["wait", "settled", "0"])["waits_for"].to_string().contains(&sentence));
-    until(cause, || ring.json(receiver, &["status"])["changes"][0]["blocked_by"].to_string().contains(cause));
+    until(|| ring.json(0, &["wait", "settled", "0"])["waits_for"].to_string().contains(&sentence));
+    until(|| ring.json(receiver, &["status"])["changes"][0]["blocked_by"].to_string().contains(cause));
     assert_eq!(ring.operate(0, &["wait", "settled", "2"]).1, 1);
     assert_eq!(count(&mut kept_client(ring, 0), keys, &["EXISTS"], "1"), keys);
 }
@@ -71,7 +72,7 @@ fn a_join_is_held_until_the_new_node_has_room_for_its_kept_items() {
     ring.kill(1);
     ring.options_of_all(&[&KEPT[..], &["--join", &ring.id(0)]].concat());
     ring.restart(1);
-    settled(&ring, &[1, 0]);
+    ring.settle(&[1, 0]);
     assert_eq!(count(&mut kept_client(&ring, 1), 1000, &["EXISTS"], "1"), 1000);
 }
 
@@ -83,7 +84,7 @@ fn a_join_is_held_while_a_kept_item_is_too_long_for_the_new_node() {
     ring.join(0, &["--weight", "100", "--memory_size", "8", "--cores", "1"]);
     expect_held(&ring, 1, "has no room for items of", 4);
     obeyed(&ring, 0, &["cancel"]);
-    settled(&ring, &[0]);
+    ring.settle(&[0]);
     assert_eq!(count(&mut kept_client(&ring, 0), 4, &["EXISTS"], "1"), 4);
 }
 
@@ -92,14 +93,14 @@ fn a_join_is_held_while_a_kept_item_is_too_long_for_the_new_node() {
 fn a_leave_is_refused_where_kept_items_would_not_fit_and_held_if_it_is_forced() {
     let mut ring = Ring::found(&KEPT);
     ring.join(0, &[]);
-    settled(&ring, &[1]);
+    ring.settle(&[1]);
     fill(&ring, 5900, 8000);
-    until("the figures are known", || ring.member(0, 0)["items"].as_u64() > Some(0));
+    until(|| ring.member(0, 0)["items"].as_u64() > Some(0));
     refused(&ring, 0, &["leave"], "of its memory for keep databases");
     obeyed(&ring, 0, &["leave", "--force"]);
     expect_held(&ring, 1, "has no room for items of", 5900);
     obeyed(&ring, 0, &["cancel"]);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     assert_eq!(count(&mut kept_client(&ring, 1), 5900, &["EXISTS"], "1"), 5900);
 }
 
@@ -109,14 +110,14 @@ fn a_change_is_held_while_the_disk_of_a_receiver_fails() {
     let root = Root::new("failing");
     let mut ring = Ring::found(&["--cores", "2", "--durability", "always", &root.option()]);
     ring.join(0, &[]);
-    settled(&ring, &[1]);
+    ring.settle(&[1]);
     fill(&ring, 500, 100);
     let switches = root.0.join(ring.id(1).replace(&format!(":{PORT}"), ".switches"));
     std::fs::create_dir_all(&switches).unwrap();
     std::fs::write(switches.join("fail"), "").unwrap();
     obeyed(&ring, 0, &["leave", "--force"]);
     let sentence = format!("{} cannot write items of {} to its disk", ring.id(1), ring.id(0));
-    until("the disk is named", || ring.json(0, &["wait", "settled", "0"])["waits_for"].to_string().contains(&sentence));
+    until(|| ring.json(0, &["wait", "settled", "0"])["waits_for"].to_string().contains(&sentence));
     assert_eq!((ring.operate(0, &["wait", "settled", "2"]).1, &ring.member(0, 0)["state"]), (1, &"leaving".into()));
     obeyed(&ring, 0, &["cancel"]);
     refused(&ring, 0, &["leave"], "cannot write to its disk");
@@ -128,11 +129,11 @@ fn no_command_builds_on_a_kept_key_while_its_owner_is_down() {
     let root = Root::new("stand-in");
     let mut ring = Ring::found(&[&KEPT[..], &["--durability", "always", &root.option()]].concat());
     ring.join(0, &[]);
-    settled(&ring, &[1, 0]);
+    ring.settle(&[1, 0]);
     let mut client = kept_client(&ring, 0);
     assert_eq!(count(&mut client, 40, &["RPUSH", "a", "b"], "2"), 40);
     ring.kill(1);
-    until("it is down", || ring.member(0, 1)["reach"] == "away");
+    until(|| ring.member(0, 1)["reach"] == "away");
     let is_absent = |key: &String| ask(&mut client, &["EXISTS", key]) == ["0"];
     let absent: Vec<String> = (0..40).map(|key| format!("k{key}")).filter(is_absent).collect();
     let mut first_line = |words: &[&str]| {
@@ -152,7 +153,7 @@ fn no_command_builds_on_a_kept_key_while_its_owner_is_down() {
     }
     assert_eq!(first_line(&["SET", &absent[1], "7"]), "+OK", "a write that replaces the value needs no witness");
     ring.restart(1);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     assert!(absent[2..].iter().all(|key| ask(&mut client, &["LLEN", key]) == ["2"]));
     assert_eq!([ask(&mut client, &["GET", &absent[1]]), ask(&mut client, &["RPUSH", key, "c"])], [["7"], ["3"]]);
 }
@@ -163,10 +164,10 @@ fn no_command_builds_on_a_kept_key_at_an_owner_that_has_stood_still_while_the_ot
     let root = Root::new("standstill");
     let mut ring = Ring::found(&[&KEPT[..], &["--redundancy", "2", "--durability", "always", &root.option()]].concat());
     ring.join(0, &[]);
-    settled(&ring, &[1, 0]);
+    ring.settle(&[1, 0]);
     assert_eq!(count(&mut kept_client(&ring, 0), 40, &["RPUSH", "a"], "1"), 40);
     ring.signal(1, libc::SIGSTOP);
-    until("it is down", || ring.member(0, 1)["reach"] == "away");
+    until(|| ring.member(0, 1)["reach"] == "away");
     std::thread::sleep(Duration::from_millis(1500));
     assert_eq!(count(&mut kept_client(&ring, 0), 40, &["RPUSH", "b"], "2"), 40);
     ring.kill(0);
@@ -177,7 +178,7 @@ fn no_command_builds_on_a_kept_key_at_an_owner_that_has_stood_still_while_the_ot
         assert!(client.read_line().starts_with("-CLUSTERDOWN"), "k{key}");
     }
     ring.restart(0);
-    settled(&ring, &[0, 1]);
+    ring.settle(&[0, 1]);
     assert_eq!(count(&mut client, 40, &["RPUSH", "c"], "3"), 40);
 }
 
@@ -188,10 +189,10 @@ fn a_restarted_node_is_ready_when_it_has_its_items_and_a_dead_one_makes_no_other
     let options = ["--cores", "2", "--redundancy", "2", "--admin_ip", "{ip}", "--admin_port", &admin];
     let mut ring = Ring::found(&options);
     (1..3).for_each(|_| _ = ring.join(0, &[]));
-    settled(&ring, &[1, 2]);
+    ring.settle(&[1, 2]);
     let hosts: Vec<String> = (0..3).map(|node| ring.id(node).replace(&format!(":{PORT}"), "")).collect();
     let says = |node: usize, status: &str| readyz(&hosts[node]).contains(status);
-    (0..3).for_each(|node| until("ready", || says(node, " 200 ")));
+    (0..3).for_each(|node| until(|| says(node, " 200 ")));
     fill(&ring, 3000, 10);
     obeyed(&ring, 0, &["pace", "5"]);
     ring.kill(1);
@@ -202,7 +203,7 @@ fn a_restarted_node_is_ready_when_it_has_its_items_and_a_dead_one_makes_no_other
     let probe = |node: usize| ring.connect(node).line("GET /_/readyz HTTP/1.0\r\n\r\n");
     assert!(probe(1).contains(" 503 ") && probe(0).contains(" 200 "));
     obeyed(&ring, 0, &["pace", "0"]);
-    until("ready", || says(1, " 200 "));
+    until(|| says(1, " 200 "));
     assert!(probe(1).contains(" 200 "));
     ring.kill(2);
     assert_eq!(count(&mut kept_client(&ring, 0), 3000, &["EXISTS"], "1"), 3000);
@@ -216,7 +217,7 @@ fn a_probe_has_a_restarted_node_of_a_list_fetch_its_items() {
     fill(&ring, 500, 10);
     ring.kill(1);
     ring.restart(1);
-    until("ready", || ring.connect(1).line("GET /_/readyz HTTP/1.0\r\n\r\n").contains(" 200 "));
+    until(|| ring.connect(1).line("GET /_/readyz HTTP/1.0\r\n\r\n").contains(" 200 "));
     ring.kill(0);
     assert_eq!(count(&mut kept_client(&ring, 1), 500, &["EXISTS"], "1"), 500);
 }

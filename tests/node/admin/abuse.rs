@@ -6,9 +6,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use support::node::{Client, Node};
+
 use crate::admin::asking::{self, connect, get};
 use crate::admin::start;
-use crate::server::{Client, Server};
 
 /// The longest of some requests to the cache, one after the other, while `rude` goes on.
 fn longest_wait(client: &mut Client) -> Duration {
@@ -22,7 +23,7 @@ fn longest_wait(client: &mut Client) -> Duration {
 }
 
 /// A client of a cache with one item.
-fn client_of(server: &Server) -> Client {
+fn client_of(server: &Node) -> Client {
     let mut client = server.connect();
     client.ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     client

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use support::node::Node;
 
 use crate::admin::api::{expect_as_described, json};
 use crate::admin::asking::get;
 use crate::admin::others::Pair;
 use crate::admin::start;
-use crate::server::Server;
 
 const DATABASES: [&str; 4] = ["--database", "2=together", "--databases", "4"];
 
@@ -23,7 +23,7 @@ fn elements(item: &Value) -> Vec<String> {
 }
 
 /// Symptom: a hash gave `SERVER_ERROR WRONGTYPE`. Cause: every key was read by `mg`. Cure: collections are read by Redis's commands.
-fn check_types(server: &Server, admins: &[u16]) {
+fn check_types(server: &Node, admins: &[u16]) {
     let long: String = (0..500).map(|number| format!(" {number}")).collect();
     let commands = format!(
         "SELECT 2\r\nHSET hash f v\r\nRPUSH list{long}\r\nSADD set m\r\nZADD zset 2 b 1.5 a\r\nXADD stream 1-1 f v g w\r\n\

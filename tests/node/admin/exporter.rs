@@ -14,12 +14,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use support::node::Client;
 use support::skip;
 
 use crate::admin::asking::get;
-use crate::admin::{sample, start, until};
+use crate::admin::{get_until, sample, start};
 use crate::memcached::Memcached;
-use crate::server::Client;
 
 /// Group of stats, stat, metric behind `memcached_`, its type, its labels. A minus takes one stat from another.
 const READ: &str = "\
@@ -222,7 +222,7 @@ fn names_types_and_labels_are_those_of_the_exporter_beside_memcached() {
     // One core may have done the work, and the other one has the items; each writes its own figures.
     let is_whole =
         |text: &str| told(text).get("current_items gauge") == Some(&2.0) && sample(text, "pbcache_gets_total", "") == 3.0;
-    let text = until(port, "/metrics", |answer| is_whole(&answer.body)).body;
+    let text = get_until(port, "/metrics", |answer| is_whole(&answer.body)).body;
     let ours = told(&text);
     // Every row of the table is there, but what memcached has with a list for temporary items only.
     let rows = READ.lines().filter(|row| !row.contains("number_temp")).count();

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 
 use serde_json::Value;
+use support::node::{Client, Node, command, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
 use support::redis::Redis;
 
 use super::api::{event, expect_as_described, json};
 use super::asking::get;
-use super::{sample, start, until};
+use super::{get_until, sample, start};
 use crate::options::manifests::log_of;
-use crate::server::{Client, Server, command, free_port};
 
 const VALUE_BYTES: usize = 20_000;
 const CAUSES: [&str; 5] = ["disk_full", "disk_slow", "write_budget", "unreadable", "memory"];
@@ -68,7 +70,7 @@ fn balanced(client: &mut Client) -> BTreeMap<String, u64> {
 }
 
 fn until_verdict(port: u16, part: &str) {
-    until(port, "/api/v1/node", |answer| json(answer)["verdicts"][0]["text"].as_str().unwrap().contains(part));
+    get_until(port, "/api/v1/node", |answer| json(answer)["verdicts"][0]["text"].as_str().unwrap().contains(part));
 }
 
 #[test]
@@ -112,7 +114,7 @@ fn all_outputs_show_a_cache_that_wraps_around_its_file() {
     let after = balanced(&mut client);
     assert!(after["hits"] == 0 && after["values"] > 0 && stats(&mut client, "")["get_extstore"] == 0, "{after:?}");
     // The metrics count on.
-    let metrics = until(port, "/metrics", |answer| {
+    let metrics = get_until(port, "/metrics", |answer| {
         let of = |name: &str| sample(&answer.body, name, "");
         let sum: f64 = CAUSES.iter().map(|cause| of(&format!("pbcache_flash_evictions_{cause}_total"))).sum();
         of("pbcache_flash_hits_total") == flash["hits"] as f64 && sum == of("pbcache_evictions_total")
@@ -124,10 +126,8 @@ fn all_outputs_show_a_cache_that_wraps_around_its_file() {
     expect_as_described(&document, "/api/v1/stats", &answer);
     expect_as_described(&document, "/api/v1/events", &event(port, |event| event["flash"].is_object()));
 
-    let top = std::process::Command::new(env!("CARGO_BIN_EXE_pbcache"))
-        .args(["top", &format!("127.0.0.1:{port}"), "--once"])
-        .output();
-    let screen = String::from_utf8(top.unwrap().stdout).unwrap();
+    let top = std::process::Command::new(program()).args(["top", &format!("127.0.0.1:{port}"), "--once"]).run_to_end();
+    let screen = String::from_utf8(top.stdout).unwrap();
     assert!(screen.lines().any(|line| line.starts_with("Flash") && line.contains("of 48.0 MiB")), "{screen}");
 }
 
@@ -135,7 +135,7 @@ fn all_outputs_show_a_cache_that_wraps_around_its_file() {
 #[test]
 fn a_cold_get_counts_as_one_hit() {
     let file = File::new("hits");
-    let server = Server::start(&["--cores", "2", "-m", "16", &file.option(64)]);
+    let server = Node::start(&["--cores", "2", "-m", "16", &file.option(64)]);
     let mut client = server.connect();
     assert!((0..1200).all(|key| set(&mut client, key)));
     (0..200).for_each(|key| read(&mut client, key));
@@ -147,7 +147,7 @@ fn a_cold_get_counts_as_one_hit() {
 #[test]
 fn stats_has_the_names_of_memcached_with_extstore() {
     let (file, names) = (File::new("names"), "get_extstore miss_from_extstore badcrc_from_extstore recache_from_extstore");
-    let server = Server::start(&["--cores", "1", &file.option(32)]);
+    let server = Node::start(&["--cores", "1", &file.option(32)]);
     let general = stats(&mut server.connect(), "");
     assert!(names.split(' ').all(|name| general[name] == 0));
     assert_eq!(general.keys().filter(|name| name.contains("extstore")).count(), 28, "as memcached 1.6.45");

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use crate::admin::api::json;
 use crate::admin::asking::get;
-use crate::admin::{start, until};
+use crate::admin::{get_until, start};
 
 #[test]
 fn keys_are_listed_in_pieces_each_of_them_once() {
@@ -64,7 +64,7 @@ fn the_key_that_is_asked_for_most_stands_first() {
             client.ask(format!("{commands}mn\r\n"), format!("{}MN\r\n", "HD\r\nEN\r\n".repeat(8)));
         }
     };
-    let answer = until(port, "/api/v1/top", |answer| {
+    let answer = get_until(port, "/api/v1/top", |answer| {
         ask();
         // With 200 samples, the bounds below are more than five standard deviations from a half.
         json(answer)["samples"].as_u64() >= Some(200)

@@ -18,17 +18,21 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use support::node::{Node, command, program};
+use support::ports::{addresses, free_port};
+use support::process::Process;
 use support::skip;
+use support::uring;
+use support::wait::{TIMEOUT, until_ok};
 
 use self::asking::{ask, get};
-use crate::server::{Server, command, free_port};
 
 /// A node with an admin listener.
-pub fn start(options: &[&str]) -> (Server, u16) {
+pub fn start(options: &[&str]) -> (Node, u16) {
     let port = free_port();
     let mut all = vec!["--admin_port".to_string(), port.to_string()];
     all.extend(options.iter().map(|option| option.to_string()));
-    (Server::start(&all.iter().map(String::as_str).collect::<Vec<_>>()), port)
+    (Node::start(&all.iter().map(String::as_str).collect::<Vec<_>>()), port)
 }
 
 /// Options that give a node the metrics of ordered groups and of an upstream, which no key ever calls.
@@ -45,21 +49,16 @@ pub fn sample(text: &str, name: &str, labels: &str) -> f64 {
 }
 
 /// Asks until an answer is as wanted: boards are written four times a second.
-pub fn until(port: u16, path: &str, mut is_wanted: impl FnMut(&asking::Answer) -> bool) -> asking::Answer {
-    let end = Instant::now() + Duration::from_secs(20);
-    loop {
-        let answer = get(port, path);
-        if is_wanted(&answer) {
-            return answer;
-        }
-        assert!(Instant::now() < end, "{path} never was as wanted, last:\n{} {}", answer.status, answer.body);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+pub fn get_until(port: u16, path: &str, mut is_wanted: impl FnMut(&asking::Answer) -> bool) -> asking::Answer {
+    until_ok(Duration::from_secs(20), || match get(port, path) {
+        answer if is_wanted(&answer) => Ok(answer),
+        answer => Err(format!("{path} answers {} {}", answer.status, answer.body)),
+    })
 }
 
 #[test]
 fn what_clients_did_is_in_the_metrics() {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         let (server, port) = start(&["--cores", "2", "--io", io]);
         let mut client = server.connect();
         for key in 0..20 {
@@ -69,7 +68,7 @@ fn what_clients_did_is_in_the_metrics() {
         client.ask("mg no v\r\n", "EN\r\n");
         assert_eq!(get(server.port, "/k1").body, "x");
         // Each core writes its own figures, and the one that has stored an item need not be the one that has it.
-        let answer = until(port, "/metrics", |answer| {
+        let answer = get_until(port, "/metrics", |answer| {
             sample(&answer.body, "pbcache_gets_total", "") == 22.0 && sample(&answer.body, "pbcache_items", "") == 20.0
         });
         assert_eq!(answer.field("content-type"), "text/plain; version=0.0.4; charset=utf-8");
@@ -99,14 +98,14 @@ fn a_reset_of_stats_takes_nothing_from_the_metrics() {
     for key in 0..20 {
         client.ask(format!("set k{key} 0 0 1\r\nx\r\n"), "STORED\r\n");
     }
-    until(port, "/metrics", |answer| sample(&answer.body, "pbcache_stores_total", "result=\"taken\"") == 20.0);
+    get_until(port, "/metrics", |answer| sample(&answer.body, "pbcache_stores_total", "result=\"taken\"") == 20.0);
     client.ask("stats reset\r\n", "RESET\r\n");
     assert_eq!((client.stat("", "cmd_set"), client.stat("", "total_items")), ("0".into(), "0".into()));
     client.ask("set k0 0 0 1\r\nx\r\n", "STORED\r\n");
     assert_eq!((client.stat("", "cmd_set"), client.stat("", "total_items")), ("1".into(), "1".into()));
     let totals =
         |text: &str| [sample(text, "pbcache_stores_total", "result=\"taken\""), sample(text, "memcached_items_total", "")];
-    until(port, "/metrics", |answer| totals(&answer.body) == [21.0; 2]);
+    get_until(port, "/metrics", |answer| totals(&answer.body) == [21.0; 2]);
 }
 
 #[test]
@@ -127,12 +126,12 @@ fn promtool_finds_nothing_wrong_with_the_metrics() {
     let file = flash::File::new("promtool");
     let (server, port) = start(&["--cores", "2", &file.option(48)]);
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
-    let text = until(port, "/metrics", |answer| sample(&answer.body, "pbcache_items", "") == 1.0).body;
+    let text = get_until(port, "/metrics", |answer| sample(&answer.body, "pbcache_items", "") == 1.0).body;
     let judge = |text: &str| {
         let mut child = Command::new("promtool");
-        let mut child = child.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = Process::spawn(child.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()));
         child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-        let output = child.wait_with_output().unwrap();
+        let output = child.output();
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     // memcached_exporter's names break rules of style, which are not ours to mend: `uptime_seconds` is a counter without `_total`.
@@ -150,7 +149,7 @@ fn promtool_is_not_left_out_in_silence() {
 }
 
 /// Wake-ups of a thread so far, by the kernel's count of the times that it slept.
-fn sleeps(server: &Server, thread: &str) -> u64 {
+fn sleeps(server: &Node, thread: &str) -> u64 {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
     let count = |folder: std::path::PathBuf| {
         let name = std::fs::read_to_string(folder.join("comm")).ok()?;
@@ -191,7 +190,7 @@ fn a_node_that_is_about_to_end_says_so_and_serves_on() {
     let (mut server, port) = start(&["--cores", "1", "--drain_delay", "2"]);
     assert_eq!((get(port, "/healthz").body.as_str(), get(port, "/readyz").body.as_str()), ("ok\n", "ok\n"));
     server.signal(libc::SIGTERM);
-    let answer = until(port, "/readyz", |answer| answer.status == 503);
+    let answer = get_until(port, "/readyz", |answer| answer.status == 503);
     assert_eq!(answer.body, "the node is about to end\n");
     assert_eq!(get(port, "/healthz").status, 200, "it is healthy still");
     assert_eq!(sample(&get(port, "/metrics").body, "pbcache_ready", ""), 0.0);
@@ -204,7 +203,7 @@ fn a_node_that_is_about_to_end_says_so_and_serves_on() {
 fn a_second_signal_ends_the_delay() {
     let (mut server, port) = start(&["--cores", "1", "--drain_delay", "3600"]);
     server.signal(libc::SIGTERM);
-    until(port, "/readyz", |answer| answer.status == 503);
+    get_until(port, "/readyz", |answer| answer.status == 503);
     assert!(server.is_running());
     server.signal(libc::SIGTERM);
     assert_eq!(server.wait(Duration::from_secs(10)), Some(0));
@@ -247,15 +246,12 @@ fn connections_that_say_nothing_are_closed() {
 /// What a node says that does not start, or logs when it does.
 fn said(options: &[&str]) -> (Option<i32>, String) {
     let port = free_port();
-    let mut child = command(port, options).spawn().unwrap();
-    let mut line = [0; 7];
-    // Its first line, or the end.
-    let listens = child.stdout.take().unwrap().read(&mut line).unwrap() > 0;
-    if listens {
-        child.kill().unwrap();
+    let mut node = Node::launch(&mut command(port, options), port);
+    if !node.child.first_line().is_empty() {
+        node.child.kill();
     }
-    let output = child.wait_with_output().unwrap();
-    (if listens { None } else { output.status.code() }, String::from_utf8_lossy(&output.stderr).into_owned())
+    let log = node.final_log();
+    (node.wait(TIMEOUT), log)
 }
 
 #[test]
@@ -285,20 +281,16 @@ fn a_port_or_address_that_cannot_be_had_is_one_sentence() {
 
 #[test]
 fn where_the_default_port_is_taken_the_node_goes_on_with_a_line() {
-    // Either this test has the port, or somebody else has.
-    let _taken = TcpListener::bind("127.0.0.1:11280");
+    // On 127.0.0.1, nodes of other tests take and release the default port.
+    let ip = addresses(1).remove(0);
+    let _taken = TcpListener::bind((ip.as_str(), 11280)).unwrap();
     let port = free_port();
-    let mut line = std::process::Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut line = std::process::Command::new(program());
     line.args(["--ip", "127.0.0.1", "--port", &port.to_string(), "--cores", "1", "--disable_tuning_hint"]);
-    line.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = line.spawn().unwrap();
-    let mut first = [0; 7];
-    assert_eq!(child.stdout.take().unwrap().read(&mut first).unwrap(), 7);
-    // SAFETY: a signal to a process that this test started and has not waited for.
-    assert_eq!(unsafe { libc::kill(child.id() as i32, libc::SIGTERM) }, 0);
-    let output = child.wait_with_output().unwrap();
-    let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    let sentence = "127.0.0.1:11280 is taken: this node has no admin page and no metrics; --admin_port gives it another port";
+    line.args(["--admin_ip", &ip]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let text = Node::spawn(line, port).stop();
+    let sentence =
+        &format!("{ip}:11280 is taken: this node has no admin page and no metrics; --admin_port gives it another port");
     assert!(text.matches("WARN").count() == 1 && text.contains(sentence), "{text}");
 }
 
@@ -327,7 +319,7 @@ fn the_alert_rules_and_the_dashboard_ask_for_metrics_that_are_there() {
     let (server, port) = start(&tls.split(' ').chain(ring).chain(features.split(' ')).collect::<Vec<_>>());
     server.connect().ask("mn\r\n", "MN\r\n");
     server.connect().send("get k\r\n");
-    let there = until(port, "/metrics", |answer| answer.body.contains("pbcache_request_seconds_bucket"));
+    let there = get_until(port, "/metrics", |answer| answer.body.contains("pbcache_request_seconds_bucket"));
     let there = names(&there.body);
     for (file, text) in [("alerts.yml", std::fs::read_to_string(alerts).unwrap()), ("dashboard.json", asked)] {
         let wanted = names(&text);

@@ -5,14 +5,15 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use support::node::{Node, command};
+use support::ports::free_port;
 
 use crate::admin::api::{event, expect_as_described, json};
 use crate::admin::asking::{self, get};
-use crate::admin::until;
-use crate::server::{Server, command, free_port};
+use crate::admin::get_until;
 
 pub struct Pair {
-    pub servers: Vec<Server>,
+    pub servers: Vec<Node>,
     ports: [u16; 2],
     pub admins: [u16; 2],
 }
@@ -27,7 +28,7 @@ impl Pair {
             let mut words = vec!["--admin_port", &admin, "--admin_keys", "--cores", "2", "--redundancy", "2"];
             nodes.iter().for_each(|node| words.extend(["--ringnode", node]));
             words.extend(options);
-            Server::spawn(command(port, &words), port)
+            Node::spawn(command(port, &words), port)
         });
         Self { servers: servers.collect(), ports, admins }
     }
@@ -59,7 +60,7 @@ fn any_node_tells_of_all_of_them() {
         client.ask(format!("set k{key} 0 100 5\r\nhello\r\n"), "STORED\r\n");
     }
     let other = pair.id(1);
-    let answer = until(first, "/api/v1/nodes", |answer| node(&json(answer), &other)["report"]["items"] == 50);
+    let answer = get_until(first, "/api/v1/nodes", |answer| node(&json(answer), &other)["report"]["items"] == 50);
     let nodes = json(&answer);
     expect_as_described(&document, "/api/v1/nodes", &nodes);
     assert_eq!((&nodes["nodes"][0]["id"], nodes["nodes"].as_array().unwrap().len()), (&pair.id(0).as_str().into(), 2));
@@ -71,7 +72,7 @@ fn any_node_tells_of_all_of_them() {
         let path = format!("/api/v1/{path}");
         expect_as_described(&document, &path, &json(&get(first, &path)));
     }
-    until(first, "/api/v1/peers", |answer| json(answer)["copies_sent"].as_u64() > Some(0));
+    get_until(first, "/api/v1/peers", |answer| json(answer)["copies_sent"].as_u64() > Some(0));
     expect_as_described(&document, "/api/v1/partitions", &json(&get(first, &format!("/api/v1/partitions?target={other}"))));
     let item = json(&get(second, "/api/v1/key?key=k7"));
     expect_as_described(&document, "/api/v1/key", &item);
@@ -87,16 +88,16 @@ fn a_node_that_is_away_is_not_asked_and_what_waits_for_it_is_told() {
     let mut client = pair.servers[0].connect();
     client.ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     let (admin, other) = (pair.admins[0], pair.id(1));
-    until(admin, "/api/v1/nodes", |answer| node(&json(answer), &other)["report"].is_object());
+    get_until(admin, "/api/v1/nodes", |answer| node(&json(answer), &other)["report"].is_object());
     pair.servers[1].signal(libc::SIGKILL);
     pair.servers[1].wait(Duration::from_secs(10));
     for key in 0..50 {
         client.ask(format!("set k{key} 0 0 1\r\nx\r\n"), "STORED\r\n");
     }
-    let handoff = until(admin, "/api/v1/handoff", |answer| json(answer)["targets"][0]["pending"] == 50);
+    let handoff = get_until(admin, "/api/v1/handoff", |answer| json(answer)["targets"][0]["pending"] == 50);
     let target = &json(&handoff)["targets"][0];
     assert_eq!((&target["id"], &target["created"]), (&other.as_str().into(), &50.into()));
-    let nodes = until(admin, "/api/v1/nodes", |answer| node(&json(answer), &other)["trouble"] == "it is away");
+    let nodes = get_until(admin, "/api/v1/nodes", |answer| node(&json(answer), &other)["trouble"] == "it is away");
     assert!(node(&json(&nodes), &other)["report"].is_null());
     let item = json(&get(admin, "/api/v1/key?key=k7"));
     let away = item["copies"].as_array().unwrap().iter().find(|copy| copy["id"] == other.as_str()).unwrap();
@@ -110,7 +111,7 @@ fn an_outage_is_listed_after_its_end() {
     let mut pair = Pair::start(&[]);
     let (admin, other, mut client) = (pair.admins[0], pair.id(1), pair.servers[0].connect());
     let mut until_last_is = |reachable: bool| {
-        json(&until(admin, "/api/v1/members", |answer| {
+        json(&get_until(admin, "/api/v1/members", |answer| {
             // Only a link that is needed is made again.
             client.ask("set k 0 0 1 noreply\r\nx\r\nmn\r\n", "MN\r\n");
             json(answer)["outages"].as_array().unwrap().last().is_some_and(|last| last["reachable"] == reachable)
@@ -119,7 +120,7 @@ fn an_outage_is_listed_after_its_end() {
     drop(pair.servers.pop());
     let during = until_last_is(false);
     let words = ["--cores", "2", "--redundancy", "2", "--ringnode", &pair.id(0), "--ringnode", &other];
-    let _restarted = Server::spawn(command(pair.ports[1], &words), pair.ports[1]);
+    let _restarted = Node::spawn(command(pair.ports[1], &words), pair.ports[1]);
     let after = until_last_is(true);
     expect_as_described(&json(&get(admin, "/api/v1/openapi.json")), "/api/v1/members", &after);
     let [.., begin, end] = &after["outages"].as_array().unwrap()[..] else { panic!("{after}") };
@@ -146,8 +147,8 @@ fn keys_of_other_databases_are_shown_at_any_node_as_they_are_stored() {
 #[test]
 fn a_founder_shows_the_memory_that_it_was_given() {
     let (founder, admin) = crate::admin::start(&["--cores", "1", "--memory_size", "64"]);
-    let _joiner = Server::start(&["--cores", "1", "--join", &founder.address().to_string()]);
-    until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][1].is_object());
+    let _joiner = Node::start(&["--cores", "1", "--join", &founder.address().to_string()]);
+    get_until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][1].is_object());
     assert_eq!(founder.connect().stat("", "limit_maxbytes"), (64 << 20).to_string());
 }
 
@@ -181,7 +182,7 @@ fn who_waits_for_a_slow_node_is_remembered() {
     // On a busy machine, the set may have been slow too.
     let waits = |request: &&Value| request["what"] == "answer from elsewhere" && request["operation"] != "store";
     // Where the node that is asked hardly runs itself, it may have heard of the request late.
-    let slow = json(&until(admin, "/api/v1/slow", |answer| {
+    let slow = json(&get_until(admin, "/api/v1/slow", |answer| {
         let is_told = json(answer)["requests"].as_array().unwrap().iter().any(|request| waits(&request));
         if !is_told {
             ask_slowly();
@@ -215,7 +216,7 @@ fn dirty_partitions_of_all_cores_are_counted() {
     }
     let count = json(&get(admin, &format!("/api/v1/partitions?target={}", pair.id(1))))["dirty"].as_array().unwrap().len();
     assert!((100..4096).contains(&count), "{count}");
-    until(admin, "/api/v1/node", |answer| answer.body.replace(',', "").contains(&format!("\"{count} of 4096 partitions")));
+    get_until(admin, "/api/v1/node", |answer| answer.body.replace(',', "").contains(&format!("\"{count} of 4096 partitions")));
     assert_eq!(json(&get(admin, "/api/v1/handoff"))["targets"][0]["dirty_partitions"], count);
     assert_eq!(crate::admin::sample(&get(admin, "/metrics").body, "pbcache_dirty_partitions", ""), count as f64);
     let index = usize::from(pair.id(0) < pair.id(1));

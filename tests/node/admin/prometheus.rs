@@ -12,15 +12,17 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
+use support::ports::free_port;
+use support::process::Process;
 use support::skip;
+use support::wait::until_ok;
 
 use crate::admin::asking;
 use crate::admin::others::Pair;
-use crate::server::free_port;
 
 /// What the panels of the mixin's dashboard ask, of its newest form and of an older one that is still about.
 const MIXIN: &[&str] = &[
@@ -52,7 +54,7 @@ const MIXIN_RULES: &[(&str, &str)] = &[
 
 /// A running Prometheus with a folder of its own; both are gone when dropped.
 struct Prometheus {
-    child: Child,
+    child: Process,
     port: u16,
     folder: PathBuf,
 }
@@ -78,7 +80,7 @@ impl Prometheus {
         let mut command = Command::new("prometheus");
         command.arg(format!("--web.listen-address=127.0.0.1:{port}")).arg("--log.level=error");
         command.arg("--config.file").arg(folder.join("config.yml")).arg("--storage.tsdb.path").arg(folder.join("data"));
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().ok()?;
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().ok()?.into();
         Some(Self { child, port, folder })
     }
 
@@ -104,23 +106,17 @@ impl Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill();
         let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 
 /// Repeats until it holds; `wanting` tells what does not.
-fn until(mut wanting: impl FnMut() -> Vec<String>) {
-    let end = Instant::now() + Duration::from_secs(90);
-    loop {
-        let left = wanting();
-        if left.is_empty() {
-            return;
-        }
-        assert!(Instant::now() < end, "never so: {left:#?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+fn until_none_left(mut wanting: impl FnMut() -> Vec<String>) {
+    until_ok(Duration::from_secs(90), || match wanting() {
+        left if left.is_empty() => Ok(()),
+        left => Err(format!("{left:#?}")),
+    });
 }
 
 /// What our own dashboard asks.
@@ -145,7 +141,7 @@ fn dashboards_have_data_and_alert_rules_see_a_node_that_dies() {
     questions.extend(MIXIN_RULES.iter().map(|(left, _)| left.to_string()));
     questions.extend(own_dashboard());
     let mut client = pair.servers[0].connect();
-    until(|| {
+    until_none_left(|| {
         client.ask("set k 0 0 1\r\nx\r\nget k\r\n", "STORED\r\nVALUE k 0 1\r\nx\r\nEND\r\n");
         questions.retain(|question| !prometheus.answers(question));
         questions.clone()
@@ -162,10 +158,10 @@ fn dashboards_have_data_and_alert_rules_see_a_node_that_dies() {
         left.extend((rules.len() < MIXIN_RULES.len() + 10).then(|| format!("{} rules", rules.len())));
         left
     };
-    until(|| alerts(&[]));
+    until_none_left(|| alerts(&[]));
     pair.servers[1].signal(libc::SIGKILL);
     pair.servers[1].wait(Duration::from_secs(10));
-    until(|| {
+    until_none_left(|| {
         client.ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
         alerts(&["PbcacheDown", "PbcachePeerAway", "PbcacheTooFewReplicas", "PbcacheNotSettled", "PbcacheOrderedGroupsDown"])
     });

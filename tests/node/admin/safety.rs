@@ -6,15 +6,17 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use support::node::{Node, command, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
 
 use crate::admin::api::{expect_as_described, json};
 use crate::admin::asking::get;
-use crate::admin::{sample, start, until};
+use crate::admin::{get_until, sample, start};
 use crate::disk::folder::Site;
-use crate::server::{Server, command, free_port};
 
 fn safety(admin: u16, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let safety = json(&until(admin, "/api/v1/safety", |answer| is_wanted(&json(answer))));
+    let safety = json(&get_until(admin, "/api/v1/safety", |answer| is_wanted(&json(answer))));
     expect_as_described(&json(&get(admin, "/api/v1/openapi.json")), "/api/v1/safety", &safety);
     safety
 }
@@ -24,7 +26,7 @@ fn thirds(safety: &Value) -> [f64; 4] {
     ["all", "too_few", "none", "unknown"].map(|name| (30.0 * safety["replicas"][name].as_f64().unwrap()).round() / 10.0)
 }
 
-fn kill(server: &mut Server) {
+fn kill(server: &mut Node) {
     server.signal(libc::SIGKILL);
     server.wait(Duration::from_secs(10));
 }
@@ -40,11 +42,11 @@ impl Listed {
         Self { ports: [(); 3].map(|()| free_port()), admin: free_port() }
     }
 
-    fn start(&self, node: usize) -> Server {
+    fn start(&self, node: usize) -> Node {
         let list = self.ports.map(|port| format!("127.0.0.1:{port}")).join(",");
         let admin = if node == 0 { self.admin } else { 0 };
         let line = format!("--cores 1 --redundancy 2 --handoff_rate 20 --admin_port {admin} --ringnode {list}");
-        Server::spawn(command(self.ports[node], &line.split(' ').collect::<Vec<_>>()), self.ports[node])
+        Node::spawn(command(self.ports[node], &line.split(' ').collect::<Vec<_>>()), self.ports[node])
     }
 }
 
@@ -78,7 +80,7 @@ fn the_shares_follow_nodes_that_die() {
     let mut servers = [0, 1, 2].map(|node| ring.start(node));
     let whole = safety(ring.admin, |safety| safety["settled"] == true);
     assert_eq!((&whole["state"], &whole["replicas"]["all"], &whole["next"]), (&json!("replicated"), &json!(1.0), &json!([])));
-    until(ring.admin, "/metrics", |answer| sample(&answer.body, "pbcache_settled", "") == 1.0);
+    get_until(ring.admin, "/metrics", |answer| sample(&answer.body, "pbcache_settled", "") == 1.0);
 
     kill(&mut servers[2]);
     let mut client = servers[0].connect();
@@ -92,8 +94,9 @@ fn the_shares_follow_nodes_that_die() {
     assert!(short["settled"] == false && short["next"][0]["removal_in_s"].is_null(), "{short}");
     assert!(short["next"][0]["text"].as_str().unwrap().contains("will not remove it by itself"), "{short}");
     let share = short["replicas"]["too_few"].as_f64().unwrap();
-    let metrics =
-        until(ring.admin, "/metrics", |answer| (sample(&answer.body, "pbcache_keys_ratio", "too_few") - share).abs() < 1e-9);
+    let metrics = get_until(ring.admin, "/metrics", |answer| {
+        (sample(&answer.body, "pbcache_keys_ratio", "too_few") - share).abs() < 1e-9
+    });
     assert!(metrics.body.contains("\npbcache_settled 0\n") && !metrics.body.contains("pbcache_removal_seconds"));
 
     kill(&mut servers[1]);
@@ -136,12 +139,12 @@ fn a_removal_is_forecast_and_restores_the_replicas() {
     let options = ["--cores", "1", "--redundancy", "2", "--removal_after", "4"];
     let (first, admin) = start(&options);
     let seed = first.address().to_string();
-    let mut others = [(); 2].map(|()| Server::start(&[&options[..], &["--join", &seed]].concat()));
-    until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][2].is_object());
+    let mut others = [(); 2].map(|()| Node::start(&[&options[..], &["--join", &seed]].concat()));
+    get_until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][2].is_object());
     safety(admin, |safety| safety["settled"] == true);
     let id = others[1].address().to_string();
     kill(&mut others[1]);
-    let metrics = until(admin, "/metrics", |answer| answer.body.contains("pbcache_removal_seconds")).body;
+    let metrics = get_until(admin, "/metrics", |answer| answer.body.contains("pbcache_removal_seconds")).body;
     assert!(metrics.contains(&format!("pbcache_removal_seconds{{node=\"{id}\"}}")), "{metrics}");
     assert!(sample(&metrics, "pbcache_removal_seconds", "") <= 4.0);
     safety(admin, |safety| safety["settled"] == true && safety["state"] == "replicated");
@@ -157,8 +160,8 @@ fn a_paused_node_is_unreachable_and_a_leave_costs_no_replica() {
     let options = ["--cores", "1", "--redundancy", "2", "--handoff_rate", "20"];
     let (first, admin) = start(&options);
     let seed = first.address().to_string();
-    let others = [(); 2].map(|()| Server::start(&[&options[..], &["--join", &seed]].concat()));
-    until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][2].is_object());
+    let others = [(); 2].map(|()| Node::start(&[&options[..], &["--join", &seed]].concat()));
+    get_until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][2].is_object());
     safety(admin, |safety| safety["settled"] == true);
     others[1].signal(libc::SIGSTOP);
     safety(admin, |safety| safety["state"] == "degraded");
@@ -168,7 +171,7 @@ fn a_paused_node_is_unreachable_and_a_leave_costs_no_replica() {
     let writes: String = (0..6000).map(|key| format!("ms k{key} 1 q\r\nx\r\n")).collect();
     first.connect().ask(format!("{writes}mn\r\n"), "MN\r\n");
     let leave = ["ring", "leave", &others[1].address().to_string(), "--force", "--node", &seed];
-    assert!(Command::new(env!("CARGO_BIN_EXE_pbcache")).args(leave).output().unwrap().status.success());
+    assert!(Command::new(program()).args(leave).run_to_end().status.success());
     let leaving =
         safety(admin, |safety| safety["state"] == "replicated" && safety["next"].to_string().contains("partitions to"));
     assert_eq!(leaving["settled"], false);

@@ -8,10 +8,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use pbcache::{Error, Node, Resolution, SiblingValue, Ttl};
 use serde_json::{Value, json};
-use support::redis::until;
+use support::node;
+use support::process::RunToEnd;
+use support::wait::until;
 
 use super::cable::Cable;
-use super::ring::{CURRENT, Ring, siblings, versions};
+use super::ring::{CabledRing, siblings, versions};
 use crate::admin::asking::{ask, get};
 
 /// The same commands for several keys, so that each node is the first owner of some. `#` stands for the number.
@@ -25,7 +27,7 @@ fn words(count: usize, bytes: usize) -> String {
 
 #[test]
 fn every_type_is_shown_and_resolved_from_any_node() {
-    let ring = Ring::start("");
+    let ring = CabledRing::start("");
     let earlier = "SET s# a PXAT 4000000000123; HSET h# a 1; RPUSH l# a b; SADD t# a; ZADD z# 1.5 a; XADD x# 1-1 a 1; \
         HSETEX e# PXAT 4000000000000 FIELDS 1 a 1; SET gone# a; SET back# a; DEL back#; SET own# a";
     let later = "SET s# b; HSET h# b 2; RPUSH l# c; SET t# b; ZADD z# 2 b; XADD x# 2-2 b 2; HSET e# b 2; SET gone# b; DEL gone#; SET back# b";
@@ -65,7 +67,7 @@ fn every_type_is_shown_and_resolved_from_any_node() {
 
 #[test]
 fn a_resolution_that_is_stale_or_wrong_changes_nothing() {
-    let ring = Ring::start("");
+    let ring = CabledRing::start("");
     ring.split("SET k a; SET gone a", "SET k b; SET gone b; DEL gone");
     ring.await_losers(2);
     let mut client = ring.redis(0);
@@ -97,7 +99,7 @@ fn a_resolution_that_is_stale_or_wrong_changes_nothing() {
 
 #[test]
 fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_flush() {
-    let mut ring = Ring::start("--database 3=pinned --database 4=keep --database 5=together");
+    let mut ring = CabledRing::start("--database 3=pinned --database 4=keep --database 5=together");
     let commands = |value: &str| {
         let in_database =
             |number| format!("SELECT {number}; {}", for_each_key(&format!("SET k#}} {value}; SET {{R#}}:k {value}")));
@@ -107,7 +109,7 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
     ring.await_losers(8 * KEYS_COUNT);
     let names = |form: &str| for_each_key(form).replace("; ", " ");
     let listed = format!("{} {}", names("k#}"), names("{R#}:k"));
-    let expect = |ring: &Ring, node: usize, databases: &[u8]| {
+    let expect = |ring: &CabledRing, node: usize, databases: &[u8]| {
         let mut client = ring.redis(node);
         for database in [0, 3, 4, 5, 9] {
             let expected = if databases.contains(&database) { listed.as_str() } else { "" };
@@ -122,14 +124,17 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
     assert_eq!(client.ask("KEYS *; DBSIZE; GET k0}; CONFLICT LIST {R1"), format!("{listed}; {}; b; {{R1}}:k", 2 * KEYS_COUNT));
     assert!(!client.ask("INFO keyspace").contains("db126"));
     let file = ring.nodes[0].site.root.join("dump.rdb");
-    let export =
-        Command::new(CURRENT).arg("export").arg(file).args(["--node", &format!("127.0.0.1:{}", ring.port(0))]).output();
-    let said = export.map(|output| [output.stdout, output.stderr].concat()).map(String::from_utf8).unwrap().unwrap();
+    let export = Command::new(node::program())
+        .arg("export")
+        .arg(file)
+        .args(["--node", &format!("127.0.0.1:{}", ring.port(0))])
+        .run_to_end();
+    let said = String::from_utf8([export.stdout, export.stderr].concat()).unwrap();
     assert!(said.contains(&format!("{} keys read", 10 * KEYS_COUNT + 16)), "{said}");
 
     ring.restart();
     expect(&ring, 1, &[0, 3, 4, 5]);
-    ring.join(CURRENT);
+    ring.join(node::program());
     expect(&ring, 2, &[0, 3, 4, 5]);
     let mut client = ring.redis(2);
     assert_eq!(client.ask("SELECT 3; FLUSHDB; SELECT 9"), "OK; OK; OK");
@@ -142,7 +147,7 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
 
 #[test]
 fn a_large_loser_is_kept_on_both_nodes_and_one_beyond_an_item_is_counted() {
-    let mut ring = Ring::start("");
+    let mut ring = CabledRing::start("");
     let (large, huge) = (words(2000, 100), words(600, 1000));
     let earlier = format!("RPUSH large# {large}; RPUSH huge# {huge}; RPUSH huge# {huge}; SET small# a");
     ring.split(
@@ -170,7 +175,7 @@ fn a_large_loser_is_kept_on_both_nodes_and_one_beyond_an_item_is_counted() {
 
 #[test]
 fn http_clients_list_read_and_resolve() {
-    let ring = Ring::start("--database 3=pinned --database 3=prefix=eu:");
+    let ring = CabledRing::start("--database 3=pinned --database 3=prefix=eu:");
     ring.split(
         &for_each_key("HSET cart/# a 1; SELECT 3; SET eu:# a; SELECT 0"),
         &for_each_key("ZADD cart/# 2 b; SELECT 3; SET eu:# b; SELECT 0"),
@@ -259,7 +264,7 @@ fn programs_list_read_and_resolve() {
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn a_node_of_an_older_release_shows_no_loser_as_a_key() {
     let previous = std::env::var("PBCACHE_PREVIOUS").expect("PBCACHE_PREVIOUS names the program of the previous release");
-    let mut ring = Ring::of_programs([CURRENT, &previous], "", None);
+    let mut ring = CabledRing::of_programs([node::program(), &previous], "", None);
     let commands = |value| (0..24).map(|number| format!("SET k{number}}} {value}")).collect::<Vec<_>>().join("; ");
     ring.split(&commands("a"), &commands("b"));
     until(|| ring.sum("conflicts_kept") > 0 && ring.sum("conflicts_kept") == ring.sum("conflicts_found"));

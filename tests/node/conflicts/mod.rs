@@ -7,10 +7,10 @@ mod cable;
 mod keep;
 pub(crate) mod ring;
 
-use crate::disk::folder::until;
-use crate::server::Server;
+use support::node::Node;
+use support::wait::until;
 
-fn set(server: &Server, key: &str, value: u8) {
+fn set(server: &Node, key: &str, value: u8) {
     until(|| {
         let mut client = server.connect();
         client.send(format!("set {key} 0 0 1\r\n{value}\r\n"));
@@ -19,7 +19,7 @@ fn set(server: &Server, key: &str, value: u8) {
 }
 
 /// Writes at one node while the other one stands still.
-fn write_apart(writer: &Server, other: &Server, own_key: &str) {
+fn write_apart(writer: &Node, other: &Node, own_key: &str) {
     other.signal(libc::SIGSTOP);
     writer.signal(libc::SIGCONT);
     // These end when the link is given up, so no copy of the next write waits in the other's socket.
@@ -31,18 +31,18 @@ fn write_apart(writer: &Server, other: &Server, own_key: &str) {
 #[test]
 fn a_key_that_two_nodes_wrote_apart_is_named_and_deleted() {
     let options = ["--cores", "1", "--redundancy", "2", "--conflicts", "reload"];
-    let first = Server::start(&options);
-    let second = Server::start(&[&options[..], &["--join", &first.address().to_string()]].concat());
+    let first = Node::start(&options);
+    let second = Node::start(&[&options[..], &["--join", &first.address().to_string()]].concat());
     until(|| second.connect().stat("ring", "nodes") == "2" && second.connect().stat("handoff wait 1", "settled") == "yes");
     write_apart(&first, &second, "left");
     write_apart(&second, &first, "right");
     first.signal(libc::SIGCONT);
-    let lines = |server: &Server, request: &str| {
+    let lines = |server: &Node, request: &str| {
         let mut client = server.connect();
         client.send(request);
         client.lines_until("END")
     };
-    let names = |server: &Server| lines(server, "stats conflicts\r\n").iter().any(|line| line.ends_with(":key both"));
+    let names = |server: &Node| lines(server, "stats conflicts\r\n").iter().any(|line| line.ends_with(":key both"));
     until(|| names(&first) || names(&second));
     assert!([&first, &second].iter().any(|server| server.connect().stat("handoff", "conflicts_found") != "0"));
     until(|| {

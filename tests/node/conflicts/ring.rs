@@ -2,18 +2,17 @@
 //!
 //! Lives here: starting, splitting and restarting it. Not here: the tests (`keep`, `users::conflicts`).
 
-use std::net::TcpListener;
 use std::process::Command;
 
-use support::redis::{Redis, until};
+use support::node::{self, Node};
+use support::ports::is_free;
+use support::redis::Redis;
+use support::wait::until;
 
 use super::cable::Cable;
 use crate::disk::folder::Site;
-use crate::server::{self, Server};
 
-pub const CURRENT: &str = env!("CARGO_BIN_EXE_pbcache");
-
-pub struct Ring {
+pub struct CabledRing {
     pub nodes: Vec<Member>,
     options: Vec<String>,
     /// The command with which clients log in.
@@ -21,16 +20,16 @@ pub struct Ring {
 }
 
 pub struct Member {
-    server: Option<Server>,
+    server: Option<Node>,
     pub site: Site,
     cable: Cable,
     program: String,
 }
 
-impl Ring {
+impl CabledRing {
     /// Two nodes with two cores and one core, and two replicas.
     pub fn start(options: &str) -> Self {
-        Self::of_programs([CURRENT; 2], options, None)
+        Self::of_programs([node::program(); 2], options, None)
     }
 
     pub fn of_programs(programs: [&str; 2], options: &str, login: Option<&str>) -> Self {
@@ -49,17 +48,17 @@ impl Ring {
     fn spawn(&mut self, node: usize) {
         let Member { site, cable, program, .. } = &self.nodes[node];
         // The kernel closes the sockets of a killed node some time after its end.
-        until(|| TcpListener::bind(("127.0.0.1", site.port)).is_ok());
+        until(|| is_free(([127, 0, 0, 1], site.port)));
         let usual =
-            server::command(site.port, &["-m", "64", "--redundancy", "2", "--handoff_rate", "0", "--durability", "always"]);
+            node::command(site.port, &["-m", "64", "--redundancy", "2", "--handoff_rate", "0", "--durability", "always"]);
         let mut command = Command::new(program);
         command.args(usual.get_args()).args(&self.options).arg("--data_dir").arg(&site.data);
         command.args(["--cores", &(2 - node % 2).to_string(), "--advertise", &cable.address.to_string()]);
         command.args(["--join", &self.nodes[0].cable.address.to_string()].iter().filter(|_| node > 0));
-        command.args(["--conflicts", "keep,9=count"].iter().filter(|_| program == CURRENT));
+        command.args(["--conflicts", "keep,9=count"].iter().filter(|_| program == node::program()));
         command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
         cable.plug(([127, 0, 0, 1], site.port).into());
-        self.nodes[node].server = Some(Server::spawn(command, site.port));
+        self.nodes[node].server = Some(Node::spawn(command, site.port));
     }
 
     /// Kills all nodes, and starts them from their logs.
@@ -72,7 +71,7 @@ impl Ring {
     /// Replaces the older programs, node by node.
     pub fn upgrade(&mut self) {
         for node in 0..self.nodes.len() {
-            if std::mem::replace(&mut self.nodes[node].program, CURRENT.into()) != CURRENT {
+            if std::mem::replace(&mut self.nodes[node].program, node::program().into()) != node::program() {
                 self.nodes[node].server = None;
                 self.spawn(node);
                 self.settle();
@@ -103,7 +102,7 @@ impl Ring {
 
     /// A figure of `stats conflicts`, summed over the nodes of this release.
     pub fn sum(&self, name: &str) -> u64 {
-        let nodes = (0..self.nodes.len()).filter(|&node| self.nodes[node].program == CURRENT);
+        let nodes = (0..self.nodes.len()).filter(|&node| self.nodes[node].program == node::program());
         nodes.map(|node| self.stat(node, "conflicts", name).parse::<u64>().unwrap()).sum()
     }
 

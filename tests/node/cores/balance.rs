@@ -9,15 +9,14 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use pbcache::limits::STEERING_STREAK_MIN;
-
-use crate::server::{Client, Server};
+use support::node::{Client, Node};
 
 /// Requests after which every connection has wanted to move for a while.
 const ROUNDS_COUNT: u32 = 3 * STEERING_STREAK_MIN;
 
 #[test]
 fn a_hot_key_fills_its_core_only_to_the_bound() {
-    let server = Server::start(&["--cores", "8"]);
+    let server = Node::start(&["--cores", "8"]);
     let mut clients: Vec<_> = (0..48).map(|_| server.connect()).collect();
     clients[0].ask("set hot 0 0 1\r\n0\r\n", "STORED\r\n");
     increment(&mut clients, ROUNDS_COUNT);
@@ -31,7 +30,7 @@ fn a_hot_key_fills_its_core_only_to_the_bound() {
 #[test]
 fn a_surplus_moves_away_after_other_connections_close() {
     let base = support::ports::free_ports(4);
-    let server = Server::start(&["--cores", "4", "--shard_ports", &base.to_string()]);
+    let server = Node::start(&["--cores", "4", "--shard_ports", &base.to_string()]);
     // These idle connections raise the bound so far that the core of the hot key has room for all the others.
     let idle: Vec<_> = (0..160).map(|index| connect(base + index % 4)).collect();
     let mut clients: Vec<_> = (0..12).map(|_| server.connect()).collect();
@@ -48,7 +47,7 @@ fn a_surplus_moves_away_after_other_connections_close() {
 #[test]
 fn connections_of_a_shard_port_stay_on_a_core_with_a_surplus() {
     let base = support::ports::free_ports(4);
-    let _server = Server::start(&["--cores", "4", "--shard_ports", &base.to_string()]);
+    let _server = Node::start(&["--cores", "4", "--shard_ports", &base.to_string()]);
     let mut clients: Vec<_> = (0..12).map(|_| connect(base + 1)).collect();
     for _ in 0..ROUNDS_COUNT {
         clients.iter_mut().for_each(|client| client.ask("mn\r\n", "MN\r\n"));

@@ -10,16 +10,17 @@ use std::time::{Duration, Instant};
 use pbcache::key::Key;
 use pbcache::routing::Routes;
 use support::linearizable::{self, Call, Item, Op, Verdict};
+use support::node::{Client, Node};
 use support::random::Random;
+use support::wait::until;
 
 use crate::disk::folder::Site;
-use crate::server::{Client, Server};
 
 const CORES: usize = 8;
 const KEYS: u64 = 16;
 
-fn start(options: &[&str]) -> Server {
-    Server::start(&[&["--cores", "8"], options].concat())
+fn start(options: &[&str]) -> Node {
+    Node::start(&[&["--cores", "8"], options].concat())
 }
 
 /// The sum of a figure of `stats shards`.
@@ -67,7 +68,7 @@ fn calls_of(mut client: Client, number: u64, epoch: Instant, lasts_until: u64) -
 }
 
 /// Other keys come and go meanwhile: the index grows and shrinks, and segments are compacted. `evicts`: they are evicted and flushed too.
-fn check_histories(server: &Server, evicts: bool) {
+fn check_histories(server: &Node, evicts: bool) {
     let (epoch, is_over) = (Instant::now(), AtomicBool::new(false));
     let calls: Vec<(u64, Call)> = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -174,7 +175,7 @@ fn gets_go_on_while_their_core_runs_a_script() {
     killer.ask("*1\r\n$4\r\nPING\r\n", "+PONG\r\n");
     let before = server.cpu_time();
     runner.send("EVAL \"while true do end\" 1 {t}b\r\n");
-    crate::disk::folder::until(|| server.cpu_time() >= before + Duration::from_millis(100));
+    until(|| server.cpu_time() >= before + Duration::from_millis(100));
     assert_eq!(get(&mut reader, "{t}a").as_deref(), Some("v"));
     killer.ask("SCRIPT KILL\r\n", "+OK\r\n");
 }

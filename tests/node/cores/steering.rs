@@ -5,12 +5,13 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::server::{Client, Server};
+use support::node::{Client, Node};
+use support::uring;
 
 #[test]
 fn connections_are_spread_evenly() {
-    for engine in ["pump", "epoll", "streams"] {
-        let server = Server::start(&["--cores", "4", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let server = Node::start(&["--cores", "4", "--io", engine]);
         let mut clients: Vec<_> = (0..40).map(|_| server.connect()).collect();
         clients.iter_mut().for_each(|client| client.ask("get a\r\n", "END\r\n"));
         let counts: Vec<u32> =
@@ -21,7 +22,7 @@ fn connections_are_spread_evenly() {
 
 #[test]
 fn a_connection_moves_to_the_core_of_its_keys_and_loses_nothing() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut clients: Vec<_> = (0..8).map(|_| server.connect()).collect();
     for (index, client) in clients.iter_mut().enumerate() {
         for i in 0..300 {
@@ -35,7 +36,7 @@ fn a_connection_moves_to_the_core_of_its_keys_and_loses_nothing() {
 
 #[test]
 fn a_pipeline_that_moves_in_the_middle_keeps_its_order() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut client = server.connect();
     for round in 0..20 {
         let requests = (0..500).map(|i| format!("set {{r{round}}}{i} 0 0 4\r\n{i:04}\r\nget {{r{round}}}{i}\r\n"));
@@ -47,7 +48,7 @@ fn a_pipeline_that_moves_in_the_middle_keeps_its_order() {
 #[test]
 fn shard_ports_reach_their_core_directly() {
     let base = support::ports::free_ports(3);
-    let server = Server::start(&["--cores", "3", "--shard_ports", &base.to_string()]);
+    let server = Node::start(&["--cores", "3", "--shard_ports", &base.to_string()]);
     for core in 0..3u16 {
         let stream = TcpStream::connect(("127.0.0.1", base + core)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();

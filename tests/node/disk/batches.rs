@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use support::node::{Node, command};
+use support::ports::free_port;
 use support::random::Random;
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::wait::until;
 
 use super::folder::Site;
-use crate::server::{Server, command, free_port};
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
-fn written_bytes(server: &Server) -> usize {
+fn written_bytes(server: &Node) -> usize {
     let figures = std::fs::read_to_string(format!("/proc/{}/io", server.pid())).unwrap();
     figures.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
 }
@@ -114,7 +116,7 @@ fn fields_far_apart_reach_their_replica() {
     let ports = [free_port(), free_port()];
     let members = format!("127.0.0.1:{},127.0.0.1:{}", ports[0], ports[1]);
     let options = ["--cores", "2", "--redundancy", "2", "--failure_timeout", "2000", "--ringnode", &members];
-    let mut servers = Vec::from(ports.map(|port| Server::spawn(command(port, &options), port)));
+    let mut servers = Vec::from(ports.map(|port| Node::spawn(command(port, &options), port)));
     until(|| servers.iter().all(|server| server.connect().stat("handoff wait 1", "settled") == "yes"));
     let (mut client, mut counters) = (connect(&servers[0]), Counters::new());
     counters.raise(&mut client, 200);

@@ -8,9 +8,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use super::folder::{PATIENCE, Run, Site, array, until};
+use support::node::Node;
+use support::wait::until;
+
+use super::folder::{PATIENCE, Run, Site, array};
 use super::snapshots::tool;
-use crate::server::Server;
 
 const STORE: &str = "-m 16 --database 0=keep --flash 96m";
 const LOGGED: &str = "-m 16 --database 0=keep --flash 96m --durability always";
@@ -61,7 +63,7 @@ fn count_whole(run: &Run, round: usize) -> usize {
 }
 
 /// Overwrites all keys round after round, from round 1 on, and kills the node after so many writes. Returns those that were acknowledged.
-fn kill_under_load(server: Server, writes_count: usize) -> usize {
+fn kill_under_load(server: Node, writes_count: usize) -> usize {
     let (stream, acknowledged) = (server.connect().stream, AtomicUsize::new(0));
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     std::thread::scope(|scope| {
@@ -133,7 +135,7 @@ fn a_memory_file_and_a_takeover_keep_cold_values() {
         let options = format!("{STORE} {mode} --io epoll --takeover {}", socket.display());
         let mut first = site.start(&options);
         fill(&first, 0);
-        let mut second = Server::spawn(site.command(site.port, &options), site.port);
+        let mut second = Node::spawn(site.command(site.port, &options), site.port);
         assert_eq!(first.server.wait(PATIENCE), Some(0));
         let mut client = second.connect();
         client.stream.set_read_timeout(Some(PATIENCE)).unwrap();

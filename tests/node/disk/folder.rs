@@ -6,12 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::{self, Client, Server, free_port};
+use support::node::{self, Client, Node};
+use support::ports::{free_port, is_free};
+use support::uring;
+use support::wait::until;
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 const ITEMS_COUNT: usize = 200;
@@ -26,7 +28,7 @@ pub struct Site {
 
 /// A node and one Redis client. Dropping it is a crash.
 pub struct Run {
-    pub server: Server,
+    pub server: Node,
     client: Client,
 }
 
@@ -41,15 +43,15 @@ impl Site {
 
     pub fn command(&self, port: u16, options: &str) -> Command {
         let mut command =
-            server::command(port, &["--cores", "2", "-m", "32", "--disable_tuning_hint", "--node_id", self.node_id]);
+            node::command(port, &["--cores", "2", "-m", "32", "--disable_tuning_hint", "--node_id", self.node_id]);
         command.arg("--data_dir").arg(&self.data).args(options.split_whitespace()).env("PBCACHE_DISK_SWITCHES", &self.root);
         command
     }
 
     pub fn start(&self, options: &str) -> Run {
         // The kernel closes the sockets of a killed node some time after its end.
-        until(|| TcpListener::bind(("127.0.0.1", self.port)).is_ok());
-        let server = Server::spawn(self.command(self.port, options), self.port);
+        until(|| is_free(([127, 0, 0, 1], self.port)));
+        let server = Node::spawn(self.command(self.port, options), self.port);
         let client = server.connect();
         client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Run { server, client }
@@ -58,7 +60,7 @@ impl Site {
     #[track_caller]
     pub fn is_refused(&self, options: &str, reason: &str) {
         let port = free_port();
-        let mut server = Server { child: self.command(port, options).spawn().unwrap(), port };
+        let mut server = Node::launch(&mut self.command(port, options), port);
         let code = server.wait(PATIENCE);
         let said = std::io::read_to_string(server.child.stderr.take().unwrap()).unwrap();
         let last = said.lines().last().unwrap_or_default();
@@ -127,15 +129,6 @@ impl Run {
 pub fn array(command: &str) -> String {
     let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     format!("*{}\r\n{}", words.len(), words.concat())
-}
-
-#[track_caller]
-pub fn until(mut is_so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < PATIENCE, "the condition did not come true");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 pub const ALWAYS: &str = "--durability always";
@@ -218,7 +211,7 @@ fn a_successor_that_would_refuse_the_folder_leaves_its_predecessor_running() {
 
 #[test]
 fn a_node_that_joins_a_ring_moves_its_items_aside() {
-    let (site, restored, seed) = (Site::new(), Site::new(), Server::start(&["--cores", "1"]));
+    let (site, restored, seed) = (Site::new(), Site::new(), Node::start(&["--cores", "1"]));
     site.start(ALWAYS).fill("a");
     assert!(site.start(&format!("{ALWAYS} --join {}", seed.address())).stat("cold_start").contains("aside-1"));
     fs::rename(site.data.join("aside-1"), &restored.data).unwrap();
@@ -239,7 +232,7 @@ fn a_node_without_durability_writes_only_its_member_table() {
 fn items_follow_every_change_of_mode_and_cores() {
     let site = Site::new();
     site.start(ALWAYS).fill("0");
-    let steps = ["always -t 3", "snapshot -t 1", "snapshot -t 4", "everysec -t 3 --io streams", "always -t 2"];
+    let steps = uring::usable(["always -t 3", "snapshot -t 1", "snapshot -t 4", "everysec -t 3 --io streams", "always -t 2"]);
     for (round, step) in steps.iter().enumerate() {
         // A crash right after the conversion loses nothing either.
         drop(site.start(&format!("--durability {step}")));

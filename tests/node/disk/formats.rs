@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use pbcache::storage::FORMAT;
+use support::node::{Client, Node, program};
+use support::process::RunToEnd;
+use support::wait::until;
 
-use crate::disk::folder::{PATIENCE, Site, array, until};
-use crate::server::{Client, Server};
+use crate::disk::folder::{PATIENCE, Site, array};
 
 const OPTIONS: &str = "--durability everysec -m 8 --disk_size 16 --database 3=together,keep";
 const COLD_OPTIONS: &str =
@@ -21,7 +23,7 @@ const COLD_OPTIONS: &str =
 const COLD_FORMAT: u16 = 4;
 
 /// Gives a node items of every type, short and long, by every kind of record.
-fn write(server: &Server) {
+fn write(server: &Node) {
     let many = |element: fn(usize) -> String| (0..700).map(element).collect::<Vec<_>>().join(" ");
     let commands = format!(
         "SET flushed x;FLUSHALL;SET string old;SET string new;SET deleted x;DEL deleted;INCRBY number 42;\
@@ -47,7 +49,7 @@ fn write(server: &Server) {
 }
 
 /// All keys of a node with their ends and values.
-fn read(server: &Server) -> BTreeMap<String, Vec<String>> {
+fn read(server: &Node) -> BTreeMap<String, Vec<String>> {
     connect(server).ask("mg flagged f c\r\n", "HD f77 c123456\r\n");
     let (mut client, mut items) = (connect(server), BTreeMap::new());
     for database in 0..4 {
@@ -73,7 +75,7 @@ fn sorted(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
-fn connect(server: &Server) -> Client {
+fn connect(server: &Node) -> Client {
     let client = server.connect();
     client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
     client
@@ -88,8 +90,8 @@ fn ask(client: &mut Client, command: &str) -> Vec<String> {
         .collect()
 }
 
-fn start_warm(file: &Path) -> Server {
-    Server::start(&["--cores", "1", "--database", "3=together,keep", "-e", file.to_str().unwrap()])
+fn start_warm(file: &Path) -> Node {
+    Node::start(&["--cores", "1", "--database", "3=together,keep", "-e", file.to_str().unwrap()])
 }
 
 fn fixture(format: u16) -> PathBuf {
@@ -144,7 +146,7 @@ fn make_cold_fixture(target: &Path) {
     let site = Site::new();
     let mut command = site.command(site.port, COLD_OPTIONS);
     command.env("PBCACHE_SPILL_AT_ONCE", "1");
-    let mut server = Server::spawn(command, site.port);
+    let mut server = Node::spawn(command, site.port);
     let mut client = connect(&server);
     let sets: String = cold_values().iter().map(|(key, value)| array(&format!("SET {key} {value}"))).collect();
     client.ask(sets, "+OK\r\n+OK\r\n");
@@ -171,7 +173,7 @@ fn cold_values() -> [(&'static str, String); 2] {
 
 /// The exit code and the words of `pbcache check`.
 fn check(folder: &Path) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_pbcache")).arg("check").arg(folder).output().unwrap();
+    let output = Command::new(program()).arg("check").arg(folder).run_to_end();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
@@ -180,7 +182,7 @@ fn the_files_of_every_format_have_all_their_items() {
     if std::env::var_os("FORMATS_WRITE").is_some() && !fixture(FORMAT).exists() {
         make_fixture();
     }
-    let model = Server::start(&["--cores", "1"]);
+    let model = Node::start(&["--cores", "1"]);
     write(&model);
     let items = read(&model);
     assert_eq!(items.len(), 15);

@@ -4,18 +4,21 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::Command;
 
-use support::redis::{Redis, until};
+use support::node::{Node, command};
+use support::ports::{free_port, is_free};
+use support::redis::Redis;
 use support::skip;
+use support::uring;
+use support::wait::until;
 
 use crate::admin::api::{expect_as_described, json};
 use crate::admin::asking::get;
 use crate::admin::{self, sample};
-use crate::server::{Server, command, free_port};
 
 /// The ports and the data folder of a node that is started several times.
 struct Place {
@@ -36,15 +39,15 @@ impl Place {
 
     fn command(&self, options: &str) -> Command {
         // The listeners of a killed node outlive it for a moment.
-        until(|| TcpListener::bind(self.address()).is_ok());
+        until(|| is_free(([127, 0, 0, 1], self.port)));
         let mut command = command(self.port, &["--cores", "2", "--admin_port", &self.admin.to_string()]);
         command.arg("--data_dir").arg(&self.folder).args(options.split_whitespace());
         command
     }
 
     /// Dropping the server kills it.
-    fn start(&self, options: &str) -> (Server, Redis) {
-        (Server::spawn(self.command(options), self.port), Redis::connect(&self.address()))
+    fn start(&self, options: &str) -> (Node, Redis) {
+        (Node::spawn(self.command(options), self.port), Redis::connect(&self.address()))
     }
 }
 
@@ -95,10 +98,10 @@ fn a_failed_snapshot_is_told_everywhere_until_one_succeeds() {
     let (place, aside) = (Place::new(), Place::new());
     let (server, mut redis) = place.start("--durability snapshot");
     let is_told = |has_failed: bool| {
-        admin::until(place.admin, "/metrics", |answer| {
+        admin::get_until(place.admin, "/metrics", |answer| {
             (sample(&answer.body, "pbcache_snapshot_failed", "") == 1.0) == has_failed
         });
-        admin::until(place.admin, "/api/v1/node", |answer| (json(answer)["verdicts"][0]["level"] == "bad") == has_failed);
+        admin::get_until(place.admin, "/api/v1/node", |answer| (json(answer)["verdicts"][0]["level"] == "bad") == has_failed);
         assert_eq!(server.connect().stat("storage", "snapshot_error") != "none", has_failed);
         assert_eq!(get(place.admin, "/readyz").status, 200);
     };
@@ -139,7 +142,7 @@ fn config_set_begins_a_log_and_changes_the_mode() {
 
 #[test]
 fn waitaof_covers_the_pipelined_writes_of_every_client() {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         let (place, options) = (Place::new(), format!("--durability everysec --io {io}"));
         let (server, mut redis) = place.start(&options);
         assert_eq!(redis.ask("MULTI; WAITAOF 1 0 0; EXEC"), "OK; QUEUED; 0 0");
@@ -174,7 +177,7 @@ fn waitaof_in_a_ring_needs_the_disk_of_every_member() {
 }
 
 /// Sets the largest offset at which the node can write to a file.
-fn limit_files(server: &Server, bytes: u64) {
+fn limit_files(server: &Node, bytes: u64) {
     let limit = libc::rlimit { rlim_cur: bytes, rlim_max: libc::RLIM_INFINITY };
     // SAFETY: the process is this test's child, and `limit` outlives the call.
     assert_eq!(unsafe { libc::prlimit(server.pid(), libc::RLIMIT_FSIZE, &limit, std::ptr::null_mut()) }, 0);
@@ -193,11 +196,11 @@ fn a_failed_log_is_told_everywhere_and_nothing_is_flushed() {
     }
     server.connect().ask("flush_all\r\n", "SERVER_ERROR MISCONF ");
     assert_eq!([info(&mut redis, "aof_last_write_status"), server.connect().stat("storage", "log_state")], ["err", "failed"]);
-    admin::until(place.admin, "/metrics", |answer| sample(&answer.body, "pbcache_log_failed", "") == 1.0);
-    admin::until(place.admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "bad");
+    admin::get_until(place.admin, "/metrics", |answer| sample(&answer.body, "pbcache_log_failed", "") == 1.0);
+    admin::get_until(place.admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "bad");
     limit_files(&server, libc::RLIM_INFINITY);
     until(|| redis.ask("SET k v; WAITAOF 1 0 0") == "OK; 1 0");
-    admin::until(place.admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
+    admin::get_until(place.admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
 }
 
 /// Opens a file so that others wait to open it for writing until it is closed; `None` where the file system has no leases.
@@ -223,9 +226,9 @@ fn the_admin_listener_answers_while_the_node_loads_and_clients_are_refused() {
     let Some(held) = files.collect::<Option<Vec<_>>>() else {
         return skip::because("the file system has no leases: no recovery is held up");
     };
-    let server = Server { child: place.command("--durability always").spawn().unwrap(), port: place.port };
+    let server = Node::launch(&mut place.command("--durability always"), place.port);
     until(|| TcpStream::connect(("127.0.0.1", place.admin)).is_ok());
-    let unready = admin::until(place.admin, "/readyz", |answer| answer.body.starts_with("the node is loading from disk: "));
+    let unready = admin::get_until(place.admin, "/readyz", |answer| answer.body.starts_with("the node is loading from disk: "));
     assert_eq!([unready.status, get(place.admin, "/healthz").status, get(place.admin, "/api/v1/node").status], [503, 200, 503]);
     assert!(get(place.admin, "/").body.contains("the node is loading from disk: "));
     assert_eq!(sample(&get(place.admin, "/metrics").body, "pbcache_loading", ""), 1.0);
@@ -242,6 +245,6 @@ fn the_admin_listener_answers_while_the_node_loads_and_clients_are_refused() {
         expect_as_described(&document, "/api/v1/storage", &storage);
     }
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
-    let metrics = admin::until(place.admin, "/metrics", |answer| sample(&answer.body, "pbcache_log_syncs_total", "") > 0.0);
+    let metrics = admin::get_until(place.admin, "/metrics", |answer| sample(&answer.body, "pbcache_log_syncs_total", "") > 0.0);
     assert_eq!(["pbcache_loading", "pbcache_recovery_items"].map(|name| sample(&metrics.body, name, "")), [0.0, 50.0]);
 }

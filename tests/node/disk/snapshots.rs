@@ -6,14 +6,18 @@ use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-use crate::disk::folder::{ALWAYS, PATIENCE, Site, array, until};
+use support::node::program;
+use support::process::RunToEnd;
+use support::wait::until;
+
+use crate::disk::folder::{ALWAYS, PATIENCE, Site, array};
 
 const SNAPSHOT: &str = "--durability snapshot";
 
 pub fn tool(name: &str, site: &Site, source: Option<&Site>) -> Result<(), String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(program());
     command.arg(name).arg(&site.data).args(source.map(|source| format!("--data_dir={}", source.data.display())));
-    let output = command.output().unwrap();
+    let output = command.run_to_end();
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
 }
 
@@ -66,9 +70,9 @@ fn a_ring_is_restored_from_its_backups() {
         let founder = sites[0].start(ALWAYS);
         let seed = founder.server.address().to_string();
         let joiner = sites[1].start(&format!("{ALWAYS} --join {seed}"));
-        let mut wait = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut wait = Command::new(program());
         wait.args(["ring", "wait", "settled", "--node", &joiner.server.address().to_string()]);
-        until(|| wait.output().unwrap().status.success());
+        until(|| wait.run_to_end().status.success());
         [founder, joiner]
     };
     let mut runs = start(&sites);

@@ -5,30 +5,33 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
 
-use support::redis::{Redis, until};
+use support::node::{self, Node, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::redis::Redis;
+use support::wait::until;
 
 use super::{FlashFile, connect, pipeline};
-use crate::server::{self, Server, free_port};
 
 /// Their values take 24 MB.
 const KEYS: Range<usize> = 0..1500;
 const BATCH_COUNT: usize = 25;
 
 /// A node of two cores and 16 MB, with the folder of its disk's switches.
-struct Node {
-    server: Server,
+struct FlashNode {
+    server: Node,
     folder: PathBuf,
     _file: FlashFile,
 }
 
-impl Node {
+impl FlashNode {
     fn start(options: &str) -> Self {
         let (file, port) = (FlashFile::new(), free_port());
         let folder = PathBuf::from(format!("{}.switches", file.0));
         fs::create_dir_all(&folder).unwrap();
-        let mut command = server::command(port, &["--cores", "2", "-m", "16", "--flash", &file.option()]);
+        let mut command = node::command(port, &["--cores", "2", "-m", "16", "--flash", &file.option()]);
         command.args(options.split_whitespace()).env("PBCACHE_DISK_SWITCHES", &folder);
-        Self { server: Server::spawn(command, port), folder, _file: file }
+        Self { server: Node::spawn(command, port), folder, _file: file }
     }
 
     fn filled(options: &str) -> Self {
@@ -53,7 +56,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for FlashNode {
     fn drop(&mut self) {
         _ = fs::remove_dir_all(&self.folder);
     }
@@ -70,7 +73,7 @@ fn fill(client: &mut Redis, keys: Range<usize>, suffix: &str) -> Option<String> 
 }
 
 /// Lets three clients wait for a hung disk, and returns their answers. Hot keys are served before these come.
-fn answers_of_a_hung_disk(node: &Node) -> [String; 3] {
+fn answers_of_a_hung_disk(node: &FlashNode) -> [String; 3] {
     until(|| node.count("pending_io") == 0);
     node.switch("flash-hang", true);
     let commands = ["GET k1", "GETDEL k2", "WATCH nothing; MULTI; GET k3; GET k4; EXEC"];
@@ -89,21 +92,21 @@ fn answers_of_a_hung_disk(node: &Node) -> [String; 3] {
 
 #[test]
 fn a_hung_disk_gives_a_cache_misses_and_holds_up_no_hot_key() {
-    let node = Node::filled("");
+    let node = FlashNode::filled("");
     assert_eq!(answers_of_a_hung_disk(&node), ["nil", "nil", "nil nil"]);
     assert_eq!((node.whole_count(), node.count("evictions_disk_slow")), (KEYS.end - 4, 4));
 }
 
 #[test]
 fn a_hung_disk_gives_a_store_errors_and_loses_nothing() {
-    let node = Node::filled("--database 0=keep --io epoll");
+    let node = FlashNode::filled("--database 0=keep --io epoll");
     answers_of_a_hung_disk(&node).iter().for_each(|answer| assert!(answer.contains("--flash"), "{answer:.80}"));
     assert_eq!(node.whole_count(), KEYS.end);
 }
 
 #[test]
 fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
-    let node = Node::filled("-M");
+    let node = FlashNode::filled("-M");
     let mut client = connect(&node.server);
     node.switch("flash-fail", true);
     let refusal = fill(&mut client, KEYS.end..2 * KEYS.end, "").unwrap();
@@ -117,14 +120,14 @@ fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
 /// The cores looked for victims among the items that may be evicted, found none, and spilled nothing.
 #[test]
 fn kept_values_are_spilled_for_a_long_value() {
-    let node = Node::filled("--database 0=keep -I 8m");
+    let node = FlashNode::filled("--database 0=keep -I 8m");
     assert_eq!(connect(&node.server).call(&["SET", "long", &"x".repeat(7 << 20)]), "OK");
     assert_eq!(node.whole_count(), KEYS.end);
 }
 
 #[test]
 fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
-    let node = Node::filled("");
+    let node = FlashNode::filled("");
     let mut client = connect(&node.server);
     assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-lru"), "OK");
     assert_eq!(fill(&mut client, KEYS.end..2 * KEYS.end, " EX 1000"), None);
@@ -136,11 +139,11 @@ fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
 
 #[test]
 fn an_export_and_its_import_carry_more_than_the_memory() {
-    let (source, target) = (Node::filled("-M"), Node::start("-M"));
+    let (source, target) = (FlashNode::filled("-M"), FlashNode::start("-M"));
     for (tool, node) in [("export", &source), ("import", &target)] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut command = Command::new(program());
         command.arg(tool).arg(source.folder.join("dump.rdb")).args(["--node", &node.server.address().to_string()]);
-        let output = command.output().unwrap();
+        let output = command.run_to_end();
         assert!(output.status.success(), "{tool}: {}", String::from_utf8_lossy(&output.stderr));
     }
     assert_eq!(target.whole_count(), KEYS.end);

@@ -9,9 +9,10 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use support::node::{self, Node};
+use support::ports::free_port;
 use support::redis::Redis;
-
-use crate::server::{self, Server, free_port};
+use support::uring;
 
 /// The environment variable with which a test build spills all values before each command.
 pub const SPILL_AT_ONCE: &str = "PBCACHE_SPILL_AT_ONCE";
@@ -31,11 +32,11 @@ impl FlashFile {
     }
 
     /// Starts a node that spills all values to this file before each command.
-    pub fn start_cold(&self, options: &[&str]) -> Server {
+    pub fn start_cold(&self, options: &[&str]) -> Node {
         let port = free_port();
-        let mut command = server::command(port, options);
+        let mut command = node::command(port, options);
         command.args(["--flash", &self.option()]).env(SPILL_AT_ONCE, "1");
-        Server::spawn(command, port)
+        Node::spawn(command, port)
     }
 
     /// Overwrites all values with zeros.
@@ -54,7 +55,7 @@ impl Drop for FlashFile {
 
 const SIZE_MB: u64 = 96;
 
-fn connect(node: &Server) -> Redis {
+fn connect(node: &Node) -> Redis {
     Redis::connect(&node.address().to_string())
 }
 
@@ -66,9 +67,9 @@ fn pipeline(numbers: std::ops::Range<usize>, command: impl Fn(usize) -> String) 
 #[test]
 fn more_values_than_fit_in_memory_are_all_kept() {
     let value = |number: usize| format!("{number:08}").repeat(512);
-    for io in ["auto", "epoll", "streams"] {
+    for io in uring::usable(["auto", "epoll", "streams"]) {
         let file = FlashFile::new();
-        let node = Server::start(&["--cores", "2", "-m", "16", "-M", "--io", io, "--flash", &file.option()]);
+        let node = Node::start(&["--cores", "2", "-m", "16", "-M", "--io", io, "--flash", &file.option()]);
         let mut client = connect(&node);
         let batches = || (0..120).map(|batch| batch * 50..batch * 50 + 50);
         for numbers in batches() {

@@ -6,16 +6,17 @@ mod stats;
 mod watch;
 
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
+use support::node::Client;
 use support::original::original;
-
-use crate::server::{Client, free_port};
+use support::ports::free_port;
+use support::process::Process;
+use support::wait::{TIMEOUT, until_ok};
 
 /// A running memcached; ended when dropped.
 pub struct Memcached {
-    child: Child,
+    _process: Process,
     pub port: u16,
 }
 
@@ -25,24 +26,10 @@ impl Memcached {
         let mut command = Command::new(&original()?.program);
         command.args(["-u", "nobody", "-l", "127.0.0.1", "-U", "0", "-m", "100", "-p", &port.to_string()]).args(options);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
-        Some(Self { child, port })
+        Some(Self { _process: child.into(), port })
     }
 
     pub fn connect(&self) -> Client {
-        let start = Instant::now();
-        loop {
-            match TcpStream::connect(("127.0.0.1", self.port)) {
-                Ok(stream) => return Client::new(stream),
-                Err(error) => assert!(start.elapsed() < Duration::from_secs(5), "{error}"),
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-}
-
-impl Drop for Memcached {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        Client::new(until_ok(TIMEOUT, || TcpStream::connect(("127.0.0.1", self.port))))
     }
 }

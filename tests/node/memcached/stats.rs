@@ -7,11 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use support::node::{Client, Node};
 use support::original;
+use support::process::RunToEnd;
 use support::skip;
+use support::uring;
+use support::wait::within;
 
 use crate::memcached::Memcached;
-use crate::server::{Client, Server};
 
 fn stats(client: &mut Client, group: &str) -> Vec<(String, String)> {
     client.send(format!("stats {group}").trim_end().to_string() + "\r\n");
@@ -26,7 +29,7 @@ fn names(client: &mut Client, group: &str) -> Vec<String> {
 
 #[test]
 fn names_are_those_of_memcached_in_its_order() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut general, mut settings) = (names(&mut server.connect(), ""), names(&mut server.connect(), "settings"));
     // Names that 1.6.45, which `version` tells, has added.
     assert!(general.len() == 94 && settings.contains(&"client_flags_size".into()));
@@ -142,8 +145,8 @@ fn run_script(client: &mut Client, script: &str) -> String {
 
 #[test]
 fn counters_move_as_those_of_memcached() {
-    run_scripts("1 core", Server::start(&["--cores", "1"]).connect());
-    run_scripts("3 cores", Server::start(&["--cores", "3"]).connect());
+    run_scripts("1 core", Node::start(&["--cores", "1"]).connect());
+    run_scripts("3 cores", Node::start(&["--cores", "3"]).connect());
     if let Some(memcached) = Memcached::start(&[]) {
         run_scripts("memcached", memcached.connect());
     }
@@ -163,7 +166,7 @@ fn reset_starts_every_total_again_and_keeps_what_is_now() {
         assert_eq!(client.stat("", "total_items"), "1", "{who}");
         assert_eq!(client.stat("", "curr_items"), "2", "{who}");
     };
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     check("pbcache", &mut server.connect());
     if let Some(memcached) = Memcached::start(&[]) {
         check("memcached", &mut memcached.connect());
@@ -184,15 +187,13 @@ fn conns(client: &mut Client) -> BTreeMap<String, BTreeMap<String, String>> {
 /// The state in which `client` is listed, once it is `state` or the wait is over.
 fn state_of(asking: &mut Client, client: &Client, state: &str) -> String {
     let own = format!("tcp:{}", client.stream.local_addr().unwrap());
-    let start = Instant::now();
-    loop {
+    let mut shown = String::new();
+    within(Duration::from_secs(5), || {
         // It may not have been accepted yet.
-        let shown = conns(asking).get(&own).map_or("none".into(), |fields| fields["state"].clone());
-        if shown == state || start.elapsed() > Duration::from_secs(5) {
-            return shown;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        shown = conns(asking).get(&own).map_or("none".into(), |fields| fields["state"].clone());
+        shown == state
+    });
+    shown
 }
 
 /// What a client sends, and the state that it is in then.
@@ -236,8 +237,8 @@ fn check_states(who: &str, connect: &dyn Fn() -> Client) {
 
 #[test]
 fn connections_are_listed_with_what_they_are_at() {
-    for options in [&["--cores", "2"][..], &["--cores", "1", "--io", "streams"]] {
-        let server = Server::start(options);
+    for options in uring::usable([&["--cores", "2"][..], &["--cores", "1", "--io", "streams"]]) {
+        let server = Node::start(options);
         check_states("pbcache", &|| server.connect());
     }
     if let Some(memcached) = Memcached::start(&[]) {
@@ -266,7 +267,7 @@ fn seconds_since_the_last_command_are_those_of_commands() {
         quiet.ask("mn\r\n", "MN\r\n");
         assert!(idle_s(&mut asking, &quiet) <= 1, "{who}");
     };
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     check("pbcache", &|| server.connect());
     if let Some(memcached) = Memcached::start(&[]) {
         check("memcached", &|| memcached.connect());
@@ -341,7 +342,7 @@ fn check_sums(who: &str, client: &mut Client) {
 
 #[test]
 fn classes_add_up_to_the_figures_of_the_node() {
-    let server = Server::start(&["--cores", "3", "--memory_size", "32"]);
+    let server = Node::start(&["--cores", "3", "--memory_size", "32"]);
     let mut client = server.connect();
     check_sums("pbcache", &mut client);
     let (_, sums) = at_rest(&mut client);
@@ -366,13 +367,13 @@ fn memcached_tool_shows_a_row_of_what_is_here() {
     if !std::path::Path::new(tool).exists() {
         return skip::because("memcached-tool, which comes with memcached, is not installed");
     }
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = server.connect();
     for number in 0..100 {
         client.ask(format!("set key{number} 0 0 1000\r\n{}\r\n", "v".repeat(1000)), "STORED\r\n");
     }
     let shown = |command: &str| {
-        let output = std::process::Command::new(tool).args([&server.address().to_string(), command]).output().unwrap();
+        let output = std::process::Command::new(tool).args([&server.address().to_string(), command]).run_to_end();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
@@ -389,7 +390,7 @@ fn memcached_tool_shows_a_row_of_what_is_here() {
 #[test]
 fn settings_keep_their_former_names() {
     for io in ["auto", "epoll"] {
-        let server = Server::start(&["--cores", "1", "--io", io]);
+        let server = Node::start(&["--cores", "1", "--io", io]);
         let names = ["pbcache_engine", "pbcache_io", "pbcache_redudancy", "pbcache_redundancy"];
         assert_eq!(names.map(|name| server.connect().stat("settings", name)), [io, io, "1", "1"]);
     }

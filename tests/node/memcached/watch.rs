@@ -10,8 +10,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use support::node::{Client, Node};
+use support::uring;
+use support::wait::within;
+
 use crate::memcached::Memcached;
-use crate::server::{Client, Server};
 
 /// A connection that watches.
 fn watch(mut client: Client, kinds: &str) -> Client {
@@ -188,8 +191,8 @@ fn run_script(who: &str, connect: &dyn Fn() -> Client) {
 
 #[test]
 fn lines_about_items_are_those_of_memcached() {
-    for options in [&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]] {
-        let server = Server::start(options);
+    for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
+        let server = Node::start(options);
         run_script(&format!("pbcache {options:?}"), &|| server.connect());
     }
     if let Some(memcached) = Memcached::start(&[]) {
@@ -199,7 +202,7 @@ fn lines_about_items_are_those_of_memcached() {
 
 #[test]
 fn what_was_deleted_or_created_is_told() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut client, mut watcher) = (server.connect(), watch(server.connect(), "deletions"));
     let mut counted = watch(server.connect(), "mutations");
     client.ask("set k 0 0 4\r\nabcd\r\ndelete k\r\ndelete k\r\n", "STORED\r\nDELETED\r\nNOT_FOUND\r\n");
@@ -217,7 +220,7 @@ fn what_was_deleted_or_created_is_told() {
 
 #[test]
 fn a_watcher_of_one_core_sees_all_cores_in_order() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut watchers = [watch(server.connect(), ""), watch(server.connect(), "fetchers")];
     let mut clients: Vec<Client> = (0..4).map(|_| server.connect()).collect();
     let wanted: BTreeSet<String> = (0..400).map(|number| format!("key{number}")).collect();
@@ -236,7 +239,7 @@ fn a_watcher_of_one_core_sees_all_cores_in_order() {
 
 #[test]
 fn evictions_are_told_each_once() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "16"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "16"]);
     let (mut client, mut watcher) = (server.connect(), watch(server.connect(), "evictions"));
     let value = "v".repeat(3000);
     let mut stored = 0;
@@ -296,8 +299,8 @@ fn check_connections(who: &str, address: SocketAddr, connect: &dyn Fn() -> Clien
 
 #[test]
 fn connections_are_told_when_they_come_and_why_they_go() {
-    for options in [&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]] {
-        let server = Server::start(options);
+    for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
+        let server = Node::start(options);
         check_connections(&format!("pbcache {options:?}"), server.address(), &|| server.connect());
     }
     if let Some(memcached) = Memcached::start(&[]) {
@@ -309,7 +312,7 @@ fn connections_are_told_when_they_come_and_why_they_go() {
 #[test]
 fn silent_clients_and_unix_sockets_are_told_as_such() {
     let path = std::env::temp_dir().join(format!("pbcache-watch-{}", std::process::id()));
-    let server = Server::start(&["--cores", "1", "--unix_socket", path.to_str().unwrap(), "--idle_timeout", "1"]);
+    let server = Node::start(&["--cores", "1", "--unix_socket", path.to_str().unwrap(), "--idle_timeout", "1"]);
     let mut watcher = watch(server.connect(), "connevents");
     let local = UnixStream::connect(&path).unwrap();
     let opened = line(&mut watcher);
@@ -325,7 +328,7 @@ fn silent_clients_and_unix_sockets_are_told_as_such() {
 #[test]
 fn who_does_not_read_loses_lines_and_is_told_how_many() {
     const GETS: usize = 200_000;
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut client, mut slow) = (server.connect(), watch(server.connect(), "fetchers"));
     let request = (0..100).fold("get".to_string(), |request, _| request + " some_key_of_a_common_length") + "\r\n";
     for _ in 0..GETS / 100 {
@@ -362,7 +365,7 @@ fn who_does_not_read_loses_lines_and_is_told_how_many() {
 
 #[test]
 fn twenty_may_watch_and_one_that_goes_makes_room() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut watchers: Vec<Client> = (0..20).map(|_| watch(server.connect(), "fetchers")).collect();
     let mut client = server.connect();
     client.ask("watch\r\nmn\r\n", "WATCHER_TOO_MANY log watcher limit reached\r\nMN\r\n");
@@ -370,24 +373,17 @@ fn twenty_may_watch_and_one_that_goes_makes_room() {
     // What a watcher sends means nothing, and that it goes is seen without a line to send it.
     watchers[0].send("get a\r\nset b 0 0 1\r\n".repeat(10_000));
     drop(watchers.pop());
-    let start = Instant::now();
-    while client.stat("", "log_watchers") == "20" {
-        assert!(start.elapsed() < Duration::from_secs(10));
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    assert!(within(Duration::from_secs(10), || client.stat("", "log_watchers") != "20"));
     let watcher = watch(server.connect(), "mutations");
     drop((watchers, watcher));
-    while client.stat("", "log_watchers") != "0" {
-        assert!(start.elapsed() < Duration::from_secs(10));
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    assert!(within(Duration::from_secs(10), || client.stat("", "log_watchers") == "0"));
     assert_eq!(client.stat("", "cmd_get"), "0");
 }
 
 #[test]
 fn a_node_ends_though_somebody_watches() {
-    for engine in ["pump", "epoll", "streams"] {
-        let mut server = Server::start(&["--cores", "2", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut watcher = watch(server.connect(), "fetchers connevents");
         server.signal(libc::SIGTERM);
         assert_eq!(server.wait(Duration::from_secs(4)), Some(0), "{engine}");
@@ -397,6 +393,6 @@ fn a_node_ends_though_somebody_watches() {
 
 #[test]
 fn watching_may_be_forbidden() {
-    let server = Server::start(&["--cores", "1", "-W"]);
+    let server = Node::start(&["--cores", "1", "-W"]);
     server.connect().ask("watch\r\nwatch fetchers\r\n", "CLIENT_ERROR watch commands not allowed\r\n".repeat(2));
 }

@@ -2,25 +2,27 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
+use support::uring;
+use support::wait::{until, within};
 
 use super::{allowance, resident_bytes, status_kib};
-use crate::server::Server;
 
-pub(super) fn connect(server: &Server) -> Redis {
+pub(super) fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
 /// Most resident memory so far, without code, in MiB.
-pub(super) fn peak_mb(server: &Server) -> usize {
+pub(super) fn peak_mb(server: &Node) -> usize {
     (status_kib(server, "VmHWM") - status_kib(server, "RssFile")) >> 10
 }
 
 /// A node with an ordered database, and a client in it.
-fn start_ordered(options: &[&str]) -> (Server, Redis) {
-    let server = Server::start(&[&["--cores", "1", "--database", "2=ordered"], options].concat());
+fn start_ordered(options: &[&str]) -> (Node, Redis) {
+    let server = Node::start(&[&["--cores", "1", "--database", "2=ordered"], options].concat());
     let mut client = connect(&server);
     until(|| client.ask("SELECT 2; SET first 1") == "OK; OK");
     (server, client)
@@ -30,7 +32,7 @@ fn start_ordered(options: &[&str]) -> (Server, Redis) {
 /// an error replaces it.
 #[test]
 fn an_answer_that_repeats_a_long_value_is_refused() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "64", "--script_memory", "8"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "64", "--script_memory", "8"]);
     let (mut client, value) = (connect(&server), "v".repeat(500_000));
     let stored = client.ask(&format!("SET k {value}; HSET h f {value}; SADD s {value}; XADD x 1-1 f {value}"));
     assert_eq!(stored, "OK; 1; 1; 1-1");
@@ -60,7 +62,7 @@ fn an_answer_that_repeats_a_long_value_is_refused() {
 /// An atomic `MGET` holds all its values at once. Many short items make the node expect a short reply.
 #[test]
 fn an_mget_that_repeats_a_value_takes_at_most_half_of_the_memory() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "512"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "512"]);
     let (mut client, value) = (connect(&server), "v".repeat(70_000));
     client.ask(&(0..5000).fold("MSET".to_string(), |command, number| format!("{command} s{number} 1")));
     client.ask(&format!("SET k {value}"));
@@ -73,7 +75,7 @@ fn an_mget_that_repeats_a_value_takes_at_most_half_of_the_memory() {
 }
 
 /// Writes all requests, and only then reads.
-fn write_first(server: &Server, requests: &str) -> BufReader<TcpStream> {
+fn write_first(server: &Node, requests: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(server.address()).unwrap();
     stream.set_write_timeout(Some(Duration::from_secs(40))).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
@@ -88,10 +90,12 @@ fn a_pipeline_that_outgrows_both_sockets_is_answered() {
     let (value, keys) = ("v".repeat(1000), ["a", "b", "c"].map(|letter| letter.repeat(240)));
     let redis = |key| [format!("GET {key}\r\n"), format!("$1000\r\n{value}\r\n")];
     let text = |key| [format!("get {key}\r\n"), format!("VALUE {key} 0 1000\r\n{value}\r\nEND\r\n")];
-    for (engine, exchanges) in
-        [("pump", keys.each_ref().map(redis)), ("pump", keys.each_ref().map(text)), ("streams", keys.each_ref().map(redis))]
-    {
-        let server = Server::start(&["--cores", "2", "--io", engine]);
+    for (engine, exchanges) in uring::usable([
+        ("pump", keys.each_ref().map(redis)),
+        ("pump", keys.each_ref().map(text)),
+        ("streams", keys.each_ref().map(redis)),
+    ]) {
+        let server = Node::start(&["--cores", "2", "--io", engine]);
         keys.iter().for_each(|key| assert_eq!(connect(&server).call(&["SET", key, &value]), "OK"));
         let [requests, answers] = [0, 1].map(|side| exchanges.iter().map(|pair| pair[side].as_str()).collect::<String>());
         let mut reader = write_first(&server, &requests.repeat(20_000));
@@ -108,7 +112,7 @@ fn a_pipeline_that_outgrows_both_sockets_is_answered() {
 
 #[test]
 fn a_pipeline_that_outgrows_the_memory_ends_with_an_error() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "64"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "64"]);
     let (key, value) = ("k".repeat(1000), "v".repeat(1000));
     assert_eq!(connect(&server).call(&["SET", &key, &value]), "OK");
     let lines = write_first(&server, &format!("GET {key}\r\n").repeat(100_000)).lines().map(Result::unwrap);
@@ -121,8 +125,8 @@ fn a_pipeline_that_outgrows_the_memory_ends_with_an_error() {
 /// behind are closed when the node's connections hold too much.
 #[test]
 fn subscribers_that_do_not_read_share_one_bound() {
-    for engine in ["pump", "epoll", "streams"] {
-        let server = Server::start(&["--cores", "2", "--memory_size", "100", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let server = Node::start(&["--cores", "2", "--memory_size", "100", "--io", engine]);
         let subscribe = |_| {
             let mut client = connect(&server);
             assert_eq!(client.ask("SUBSCRIBE news"), "subscribe news 1");
@@ -142,8 +146,8 @@ fn subscribers_that_do_not_read_share_one_bound() {
 /// any. Cure: a turn copies a few megabytes.
 #[test]
 fn a_long_message_reaches_a_crowd_in_little_memory() {
-    for engine in ["pump", "epoll", "streams"] {
-        let server = Server::start(&["--cores", "1", "--memory_size", "100", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let server = Node::start(&["--cores", "1", "--memory_size", "100", "--io", engine]);
         let mut subscribers: Vec<_> = (0..400).map(|_| connect(&server)).collect();
         subscribers.iter_mut().for_each(|client| assert_eq!(client.ask("SUBSCRIBE news"), "subscribe news 1"));
         let message = "m".repeat(300_000);
@@ -157,7 +161,7 @@ fn a_long_message_reaches_a_crowd_in_little_memory() {
 /// Cause: the allocator kept the hashes' pages. Cure: free pages go back to the system, and the others are charged.
 #[test]
 fn memory_that_collections_have_freed_is_given_back_or_counted() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "128"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "128"]);
     let (mut client, value) = (connect(&server), "v".repeat(500));
     let pairs: String = (0..100).map(|field| format!(" {field} {value}")).collect();
     let most: String = (0..100).filter(|field| field % 10 != 0).map(|field| format!(" {field}")).collect();
@@ -166,11 +170,8 @@ fn memory_that_collections_have_freed_is_given_back_or_counted() {
     (0..1500).for_each(|hash| assert_eq!(client.ask(&format!("HDEL h{hash}{most}")), "90"));
     let string = "v".repeat(30_000);
     (0..4000).for_each(|key| assert_eq!(client.call(&["SET", &format!("s{key}"), &string]), "OK"));
-    let end = Instant::now() + Duration::from_secs(30);
-    while resident_bytes(&server) > allowance(128, 1) {
-        assert!(Instant::now() < end, "{} MiB, and {} with whole hashes", resident_bytes(&server) >> 20, full_bytes >> 20);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let has_shrunk = within(Duration::from_secs(30), || resident_bytes(&server) <= allowance(128, 1));
+    assert!(has_shrunk, "{} MiB, and {} with whole hashes", resident_bytes(&server) >> 20, full_bytes >> 20);
 }
 
 /// Symptom: one pipeline put 200 MB into 16 MB of `--ordered_memory`. Cause: the items were counted only at ticks. Cure: each request is
@@ -214,7 +215,7 @@ fn slow_functions_count_against_the_time_of_an_ordered_script() {
 /// differed. Cure: a hash of all bytes.
 #[test]
 fn similar_long_texts_cost_a_script_no_more_than_others() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut client = connect(&server);
     // Of these lengths Lua's hash skips the first bytes.
     for length in [127, 223] {
@@ -238,7 +239,7 @@ fn similar_long_texts_cost_a_script_no_more_than_others() {
 /// Symptom: a transaction of 20,000 SETBITs took 4 s. Cause: on the transaction thread, each one that made the string longer copied it.
 #[test]
 fn a_string_that_grows_in_a_transaction_is_not_copied_each_time() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "128", "--max_item_size", "16m"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "128", "--max_item_size", "16m"]);
     let mut client = connect(&server);
     let faults_count = || {
         let figures = std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).unwrap();

@@ -6,12 +6,15 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use support::redis::{Redis, until};
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::redis::Redis;
+use support::uring;
+use support::wait::until;
 
 use super::bounds::{connect, peak_mb};
 use super::{allowance, resident_bytes};
 use crate::disk::folder::Site;
-use crate::server::{Server, command, free_port};
 
 const MEMORY_MB: usize = 320;
 const OPTIONS: &str = "--cores 4 --memory_size 320 --max_item_size 49m";
@@ -19,8 +22,8 @@ const OPTIONS: &str = "--cores 4 --memory_size 320 --max_item_size 49m";
 const LONG_BYTES: usize = 48 << 20;
 const REFUSAL: &str = "OOM command not allowed when used memory > 'maxmemory': a long request needs";
 
-fn start(options: &str) -> Server {
-    Server::start(&OPTIONS.split(' ').chain(options.split_whitespace()).collect::<Vec<_>>())
+fn start(options: &str) -> Node {
+    Node::start(&OPTIONS.split(' ').chain(options.split_whitespace()).collect::<Vec<_>>())
 }
 
 /// Writes `mb` values of 1 MiB, as far as the node takes them.
@@ -30,7 +33,7 @@ fn fill(client: &mut Redis, mb: usize) {
 }
 
 #[track_caller]
-fn check_peak(server: &Server) {
+fn check_peak(server: &Node) {
     let bound_mb = (allowance(MEMORY_MB, 4) >> 20) + 64;
     assert!(peak_mb(server) <= bound_mb, "{} MiB, above {bound_mb}", peak_mb(server));
 }
@@ -80,8 +83,8 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
     let ports = [free_port(), free_port()];
     let line =
         format!("{OPTIONS} --failure_timeout 2000 --redundancy 2 --ringnode 127.0.0.1:{},127.0.0.1:{}", ports[0], ports[1]);
-    let servers = ports
-        .map(|port| Server::spawn(command(port, &(line.clone() + &options_of(port)).split(' ').collect::<Vec<_>>()), port));
+    let servers =
+        ports.map(|port| Node::spawn(command(port, &(line.clone() + &options_of(port)).split(' ').collect::<Vec<_>>()), port));
     let (mut client, long) = (connect(&servers[0]), "x".repeat(LONG_BYTES));
     for port in ports {
         let key = (0..)
@@ -101,7 +104,9 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
 #[test]
 fn a_full_store_refuses_long_requests_and_goes_on() {
     // A user with limited rights has each request read as a whole before it is parsed.
-    for (options, user) in [("-M", ""), ("-M --io streams", ""), ("--database 0=keep", "ACL SETUSER default -flushall")] {
+    for (options, user) in
+        uring::usable([("-M", ""), ("-M --io streams", ""), ("--database 0=keep", "ACL SETUSER default -flushall")])
+    {
         let server = start(options);
         let (mut client, long) = (connect(&server), "x".repeat(LONG_BYTES));
         assert!(user.is_empty() || client.ask(user) == "OK");
@@ -192,14 +197,14 @@ fn the_memory_comes_back_after_the_answer_and_after_a_disconnect() {
 /// Symptom: an element within an eighth of the limit was refused. Cause: the spare eighth of its page counted too.
 #[test]
 fn an_element_may_be_nearly_as_long_as_an_item() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "16", "--max_item_size", "4m"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "16", "--max_item_size", "4m"]);
     assert_eq!(connect(&server).call(&["HSET", "a", "f", &"x".repeat(4000 << 10)]), "1");
 }
 
 /// Symptom: the first long element of a collection was held three times. Cause: it went into the packed form, which then grew.
 #[test]
 fn a_long_element_is_copied_once_into_its_collection() {
-    let server = Server::start(&["--cores", "4", "--memory_size", "128", "--max_item_size", "32m", "-M"]);
+    let server = Node::start(&["--cores", "4", "--memory_size", "128", "--max_item_size", "32m", "-M"]);
     let (mut client, long) = (connect(&server), "x".repeat(24 << 20));
     let empty_mb = peak_mb(&server);
     for (write, count) in [(&["HSET", "f"][..], "HLEN"), (&["RPUSH"], "LLEN"), (&["SADD"], "SCARD"), (&["ZADD", "1"], "ZCARD")]

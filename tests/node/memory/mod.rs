@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use pbcache::arena::{Arena, Lines};
 use pbcache::limits;
+use support::node::{Client, Node, command};
+use support::ports::free_port;
 use support::random::Random;
-
-use crate::server::{Client, Server, command, free_port};
 
 mod bounds;
 mod long_requests;
@@ -24,12 +24,12 @@ fn allowance(memory_mb: usize, cores: usize) -> usize {
 }
 
 /// The allowance is for the release build, whose code takes 9 MiB. That of the tests' build takes 15, and counts as 12.
-fn resident_bytes(server: &Server) -> usize {
+fn resident_bytes(server: &Node) -> usize {
     let excess_bytes = server.code_bytes().saturating_sub(12 << 20);
     server.resident_bytes() - excess_bytes
 }
 
-fn start_with_small_pages(options: &[&str]) -> Server {
+fn start_with_small_pages(options: &[&str]) -> Node {
     let port = free_port();
     let mut command = command(port, options);
     // SAFETY: one system call without pointers between fork and exec.
@@ -39,7 +39,7 @@ fn start_with_small_pages(options: &[&str]) -> Server {
             Ok(())
         })
     };
-    Server::spawn(command, port)
+    Node::spawn(command, port)
 }
 
 fn fill(client: &mut Client, prefix: &str, count: usize, value_bytes: usize) {
@@ -56,7 +56,7 @@ fn fill(client: &mut Client, prefix: &str, count: usize, value_bytes: usize) {
 #[test]
 fn ten_times_as_much_as_fits_stays_within_the_budget() {
     for (cores, value_bytes) in [(1usize, 100usize), (2, 1000), (2, 10_000), (2, 200_000)] {
-        let server = Server::start(&["--cores", &cores.to_string(), "--memory_size", "64"]);
+        let server = Node::start(&["--cores", &cores.to_string(), "--memory_size", "64"]);
         let mut client = server.connect();
         let count = 10 * (64 << 20) / (value_bytes + 60);
         let mut most = 0;
@@ -76,7 +76,7 @@ fn ten_times_as_much_as_fits_stays_within_the_budget() {
 fn a_full_node_takes_every_store_whatever_the_sizes() {
     let sizes = [("10 to 100 KB", 10_000u64, 100_000u64), ("18 to 54 KB", 18_000, 54_000), ("500 B to 50 KB", 500, 50_000)];
     for (cores, memory_mb, times) in [(2usize, 100usize, 3), (1, 64, 3), (4, 64, 3), (2, 8, 10)] {
-        let server = Server::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
+        let server = Node::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
         let mut client = server.connect();
         let (value, mut random, mut number, mut most) = (vec![b'v'; 100_000], Random(0x9e37_79b9), 0, 0);
         for (name, least, greatest) in sizes {
@@ -116,7 +116,7 @@ fn a_full_node_takes_every_store_whatever_the_sizes() {
 #[test]
 fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
     let (cores, memory_mb) = (128usize, 256usize);
-    let server = Server::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
+    let server = Node::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
     assert!(resident_bytes(&server) < cores * limits::CORE_BYTES / 2 + limits::PROCESS_BYTES, "nobody has asked for anything");
     // Every core to every other, more than full, and each receive buffer used.
     let mut clients: Vec<Client> = (0..2 * cores).map(|_| server.connect()).collect();
@@ -149,7 +149,7 @@ fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
 
 #[test]
 fn a_large_item_fits_however_many_cores_share_the_memory() {
-    let server = Server::start(&["--cores", "64", "--memory_size", "64"]);
+    let server = Node::start(&["--cores", "64", "--memory_size", "64"]);
     let mut client = server.connect();
     let value = "v".repeat((1 << 20) - 200);
     for i in 0..40 {
@@ -160,7 +160,7 @@ fn a_large_item_fits_however_many_cores_share_the_memory() {
 
 #[test]
 fn a_core_with_all_the_keys_may_use_most_of_the_memory() {
-    let server = Server::start(&["--cores", "4", "--memory_size", "64"]);
+    let server = Node::start(&["--cores", "4", "--memory_size", "64"]);
     let mut client = server.connect();
     // One hash tag: all keys on one core.
     fill(&mut client, "{tag}", 60_000, 1000);
@@ -229,7 +229,7 @@ fn nothing_is_resident_behind_the_segments_or_the_lines_of_a_full_arena() {
 }
 
 /// A figure of the node's `/proc/PID/status`, in KiB.
-fn status_kib(server: &Server, name: &str) -> usize {
+fn status_kib(server: &Node, name: &str) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     status.split_once(&format!("{name}:")).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
 }

@@ -5,14 +5,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
 use pbcache::node::options::table;
+use support::node::{self, Node};
+use support::ports::free_port;
+use support::process::RunToEnd;
 
 use super::manifests::log_of;
 use crate::process::output_of;
-use crate::server::{Server, free_port};
 
 /// The program with `NAME=value` pairs, whose names get the prefix. Its addresses come from the environment too.
 fn program(port: u16, variables: &[&str], words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(node::program());
     let port = format!("PORT={port}");
     for variable in ["IP=127.0.0.1", &port, "ADMIN_PORT=0", "CORES=1"].iter().chain(variables) {
         let (name, value) = variable.split_once('=').unwrap();
@@ -50,7 +52,7 @@ fn the_command_line_overrides_the_environment_and_both_override_the_file() {
         "EXTENDED=idle_timeout=5",
     ];
     let port = free_port();
-    let server = Server::spawn(program(port, &variables, "-c 48 --disable_flush_all=false --idle_timeout 1m"), port);
+    let server = Node::spawn(program(port, &variables, "-c 48 --disable_flush_all=false --idle_timeout 1m"), port);
     for (name, value) in [
         ("maxbytes", "33554432"),
         ("maxconns", "48"),
@@ -144,7 +146,7 @@ fn the_ring_command_shares_the_nodes_name_and_secret() {
     let file = write("secret", "0123456789abcdef0123456789abcdef\n");
     let secret = format!("CLUSTER_SECRET_FILE={file}");
     let (port, variables) = (free_port(), [&secret, "CLUSTER_NAME=blue"]);
-    let server = Server::spawn(program(port, &variables, ""), port);
+    let server = Node::spawn(program(port, &variables, ""), port);
     let status = |variables: &[&str], more: &str| {
         output_of(program(port, variables, &format!("ring status --node {} {more}", server.address()))).0
     };
@@ -161,7 +163,9 @@ fn the_library_reads_no_variable() {
         return assert!(pbcache::node::options::Config::parse(["pbcache".to_string()], 1).is_ok());
     }
     let mut again = Command::new(std::env::current_exe().unwrap());
-    again.args(["--exact", "options::environment::the_library_reads_no_variable"]).env("PBCACHE_CORES", "0");
-    let said = String::from_utf8(again.output().unwrap().stdout).unwrap();
+    again
+        .args(["--exact", "--include-ignored", "options::environment::the_library_reads_no_variable"])
+        .env("PBCACHE_CORES", "0");
+    let said = String::from_utf8(again.run_to_end().stdout).unwrap();
     assert!(said.contains(" 1 passed;"), "{said}");
 }

@@ -1,23 +1,23 @@
 //! Options as manifests and charts write them: durations, switches with values, an option and its value in one word.
 
-use std::io::{BufRead, BufReader, Read};
 use std::process::Command;
 
 use pbcache::node::options::{Config, Options, Refusal, table};
+use support::node::{Node, command, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
 
 use super::{CPUS, means, parse};
-use crate::server::{Server, command, free_port};
 
 /// Starts a node, lets `look` ask it, stops it, and returns its log.
-pub fn log_of(mut command: Command, port: u16, look: impl FnOnce(&Server)) -> String {
-    let mut server = Server { child: command.spawn().unwrap(), port };
-    let (mut line, mut log) = (String::new(), String::new());
-    BufReader::new(server.child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+pub fn log_of(mut command: Command, port: u16, look: impl FnOnce(&Node)) -> String {
+    let mut server = Node::launch(&mut command, port);
+    let line = server.child.first_line();
     if !line.is_empty() {
         look(&server);
         server.signal(libc::SIGTERM);
     }
-    server.child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
+    let log = server.final_log();
     assert!(!line.is_empty(), "the node did not start: {log}");
     log
 }
@@ -91,7 +91,7 @@ fn the_command_lines_of_loki_and_bitnami_start_a_node() {
     let bitnami = ["memcached", "-u", "root", "-p", "11211", "-v", "-m", "8192", "-c", "16384", "-t", "2", "-I", "5m", &keep];
     for words in [&loki[..], &bitnami] {
         let port = free_port();
-        let mut node = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut node = Command::new(program());
         node.args(words).args(command(port, &[]).get_args());
         node.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
         log_of(node, port, |server| {
@@ -106,7 +106,7 @@ fn the_command_lines_of_loki_and_bitnami_start_a_node() {
 
 #[test]
 fn a_leading_name_of_a_program_is_skipped() {
-    let output = |words: &[&str]| Command::new(env!("CARGO_BIN_EXE_pbcache")).args(words).output().unwrap();
+    let output = |words: &[&str]| Command::new(program()).args(words).run_to_end();
     for name in ["memcached", "pbcache", "/usr/bin/memcached"] {
         assert_eq!(output(&[name, "-V"]), output(&["-V"]), "{name}");
     }

@@ -5,16 +5,19 @@
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::{Client, Server, command, free_port};
+use support::node::{Client, Node, command};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::uring;
 
 #[test]
 fn termination_answers_what_is_in_flight_and_exits_with_0() {
     for (signal, engine) in
-        [(libc::SIGTERM, "pump"), (libc::SIGINT, "pump"), (libc::SIGTERM, "epoll"), (libc::SIGTERM, "streams")]
+        uring::usable([(libc::SIGTERM, "pump"), (libc::SIGINT, "pump"), (libc::SIGTERM, "epoll"), (libc::SIGTERM, "streams")])
     {
-        let mut server = Server::start(&["--cores", "2", "--io", engine]);
+        let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut client = server.connect();
         let requests = (0..1000).map(|i| format!("get key{i}\r\n")).collect::<String>();
         client.send(&requests);
@@ -28,8 +31,8 @@ fn termination_answers_what_is_in_flight_and_exits_with_0() {
 
 #[test]
 fn an_idle_connection_does_not_delay_the_end() {
-    for engine in ["pump", "epoll", "streams"] {
-        let mut server = Server::start(&["--cores", "2", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let _silent = server.connect();
         let mut idle = server.connect();
         idle.ask("mn\r\n", "MN\r\n");
@@ -42,8 +45,8 @@ fn an_idle_connection_does_not_delay_the_end() {
 #[cfg(feature = "debugtime")]
 #[test]
 fn a_clock_that_stands_still_does_not_delay_the_end() {
-    for engine in ["pump", "epoll", "streams"] {
-        let mut server = Server::start(&["--cores", "2", "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut idle = server.connect();
         idle.ask("debugtime p\r\n", "OK\r\n");
         server.signal(libc::SIGTERM);
@@ -55,7 +58,7 @@ fn a_clock_that_stands_still_does_not_delay_the_end() {
 fn a_port_in_use_is_one_sentence_and_exit_code_2() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
-    let output = command(port, &["--cores", "1"]).output().unwrap();
+    let output = command(port, &["--cores", "1"]).run_to_end();
     let text = String::from_utf8_lossy(&output.stderr);
     assert_ne!(output.status.code(), Some(0));
     assert!(text.contains(&port.to_string()) && text.contains("in use"), "{text}");
@@ -65,25 +68,14 @@ fn a_port_in_use_is_one_sentence_and_exit_code_2() {
 #[test]
 fn more_cores_than_cpus_work_and_say_so_once() {
     let port = free_port();
-    let mut child = command(port, &["--cores", "8"]).spawn().unwrap();
-    let start = Instant::now();
-    let stream = loop {
-        match TcpStream::connect(("127.0.0.1", port)) {
-            Ok(stream) => break stream,
-            Err(error) => assert!(start.elapsed() < Duration::from_secs(20), "{error}"),
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    };
+    let mut node = Node::spawn(command(port, &["--cores", "8"]), port);
+    let stream = TcpStream::connect(node.address()).unwrap();
     let mut client = Client::new(stream);
     for i in 0..200 {
         client.ask(format!("set key{i} 0 0 2\r\nhi\r\n"), "STORED\r\n");
         client.ask(format!("get key{i}\r\n"), format!("VALUE key{i} 0 2\r\nhi\r\nEND\r\n"));
     }
-    // SAFETY: a signal to the process started above.
-    unsafe { libc::kill(child.id() as i32, libc::SIGTERM) };
-    let mut text = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut text).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    let text = node.stop();
     if std::thread::available_parallelism().unwrap().get() < 8 {
         assert_eq!(text.matches("share").count(), 1, "{text}");
     }
@@ -91,7 +83,7 @@ fn more_cores_than_cpus_work_and_say_so_once() {
 
 #[test]
 fn an_idle_node_uses_no_cpu() {
-    let server = Server::start(&["--cores", "8"]);
+    let server = Node::start(&["--cores", "8"]);
     let clients: Vec<_> = (0..100).map(|_| server.connect()).collect();
     std::thread::sleep(Duration::from_millis(500));
     let before = server.cpu_time();
@@ -104,8 +96,8 @@ fn an_idle_node_uses_no_cpu() {
 #[test]
 fn a_unix_socket_serves_the_same_items() {
     let path = std::env::temp_dir().join(format!("pbcache-test-{}.sock", std::process::id()));
-    for engine in ["pump", "epoll", "streams"] {
-        let server = Server::start(&["--cores", "2", "--unix_socket", path.to_str().unwrap(), "--io", engine]);
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
+        let server = Node::start(&["--cores", "2", "--unix_socket", path.to_str().unwrap(), "--io", engine]);
         let stream = UnixStream::connect(&path).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let mut client = Client { stream };
@@ -120,17 +112,17 @@ fn a_unix_socket_serves_the_same_items() {
 
 #[test]
 fn shutdown_is_refused_unless_enabled() {
-    let mut server = Server::start(&["--cores", "2"]);
+    let mut server = Node::start(&["--cores", "2"]);
     server.connect().ask("shutdown\r\n", "SERVER_ERROR: shutdown not enabled\r\n");
     assert!(server.is_running());
-    let mut server = Server::start(&["--cores", "2", "--enable_shutdown"]);
+    let mut server = Node::start(&["--cores", "2", "--enable_shutdown"]);
     server.connect().send("shutdown\r\n");
     assert_eq!(server.wait(Duration::from_secs(5)), Some(0));
 }
 
 #[test]
 fn idle_connections_are_closed_after_the_timeout() {
-    let server = Server::start(&["--cores", "1", "--idle_timeout", "1"]);
+    let server = Node::start(&["--cores", "1", "--idle_timeout", "1"]);
     let mut client = server.connect();
     client.ask("get a\r\n", "END\r\n");
     assert_eq!(client.read_to_end(), b"");
@@ -141,7 +133,7 @@ fn idle_connections_are_closed_after_the_timeout() {
 #[test]
 fn each_of_many_cores_answers_and_ends_however_few_cpus_there_are() {
     for round in 0..4 {
-        let mut server = Server::start(&["--cores", "128", "--memory_size", "128"]);
+        let mut server = Node::start(&["--cores", "128", "--memory_size", "128"]);
         let mut clients: Vec<_> = (0..256).map(|_| server.connect()).collect();
         let keys: String = (0..100).map(|i| format!(" key{i}")).collect();
         clients.iter_mut().for_each(|client| client.send(format!("get{keys}\r\n").repeat(10)));

@@ -2,7 +2,7 @@
 //!
 //! Lives here: these lines. Not here: the lines about members (`cluster/settling/log`), a reader that blocks (`abuse`).
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, Read};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
@@ -10,10 +10,13 @@ use std::time::Duration;
 use pbcache::node::options::Config;
 use pbcache::node::start::log_lines;
 use serde_json::Value;
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::uring;
 
 use super::{output_of, path};
 use crate::admin::asking::ask;
-use crate::server::{Server, command, free_port};
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
@@ -24,16 +27,16 @@ fn node(port: u16, options: &str) -> Command {
 }
 
 /// The lines of a node from its start to its end, which `work` must cause.
-fn lines_of(mut node: Command, port: u16, work: impl FnOnce(&Server)) -> Vec<String> {
-    let (mut server, mut line) = (Server { child: node.spawn().unwrap(), port }, String::new());
-    BufReader::new(server.child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+fn lines_of(mut node: Command, port: u16, work: impl FnOnce(&Node)) -> Vec<String> {
+    let mut server = Node::launch(&mut node, port);
+    let line = server.child.first_line();
     assert!(line.starts_with("pbcache listens on "), "{line}");
     work(&server);
     assert_eq!(server.wait(Duration::from_secs(30)), Some(0));
-    BufReader::new(server.child.stderr.take().unwrap()).lines().map(Result::unwrap).collect()
+    server.final_log().lines().map(String::from).collect()
 }
 
-fn terminate(server: &Server) {
+fn terminate(server: &Node) {
     server.signal(libc::SIGTERM);
 }
 
@@ -44,11 +47,14 @@ fn count(lines: &[String], parts: &[&str]) -> usize {
 /// Symptom: the log told neither of a start nor of a stop. Cause: INFO needed `-v`. Cure: events are shown by default.
 #[test]
 fn start_and_stop_are_one_line_each() {
+    if uring::is_refused() {
+        return;
+    }
     for (signal, reason) in
         [(Some(libc::SIGTERM), "received SIGTERM"), (Some(libc::SIGINT), "received SIGINT"), (None, "a client has sent")]
     {
         let port = free_port();
-        let stop = |server: &Server| match signal {
+        let stop = |server: &Node| match signal {
             Some(signal) => server.signal(signal),
             None => server.connect().send("shutdown\r\n"),
         };
@@ -104,8 +110,8 @@ fn a_panic_is_one_json_line() {
         panic!("as planned");
     }
     let mut again = Command::new(std::env::current_exe().unwrap());
-    again.args(["process::log::a_panic_is_one_json_line", "--exact"]).env("LOGS_PANIC", "1");
-    let errors = String::from_utf8(again.output().unwrap().stderr).unwrap();
+    again.args(["process::log::a_panic_is_one_json_line", "--exact", "--include-ignored"]).env("LOGS_PANIC", "1");
+    let errors = String::from_utf8(again.run_to_end().stderr).unwrap();
     let line: Value = serde_json::from_str(&errors).unwrap_or_else(|error| panic!("{errors}: {error}"));
     assert!(line["level"] == "ERROR" && line["message"].as_str().unwrap().contains("as planned"), "{line}");
 }

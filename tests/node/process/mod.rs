@@ -13,9 +13,13 @@ mod sandbox;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::{Client, Server, command, free_port};
+use support::node::{Client, Node, command, program};
+use support::ports::free_port;
+use support::process::Process;
+use support::uring;
+use support::wait::{until, within};
 
 /// A path of this test process that nothing else uses.
 fn path(name: &str) -> PathBuf {
@@ -24,15 +28,11 @@ fn path(name: &str) -> PathBuf {
 
 /// The exit code of a program that ends by itself, and what it says; one that does not is ended, without a code.
 pub fn output_of(mut command: Command) -> (Option<i32>, String, String) {
-    let mut child = command.spawn().unwrap();
-    let start = Instant::now();
-    while child.try_wait().unwrap().is_none() {
-        if start.elapsed() > Duration::from_secs(20) {
-            child.kill().unwrap();
-        }
-        std::thread::sleep(Duration::from_millis(5));
+    let mut child = Process::spawn(&mut command);
+    if !within(Duration::from_secs(20), || !child.is_running()) {
+        child.kill();
     }
-    let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
+    let Output { status, stdout, stderr } = child.output();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -56,21 +56,18 @@ fn a_daemon_returns_when_it_listens_and_tells_what_is_wrong_in_the_foreground() 
 
     // SAFETY: a signal to the process that this test started.
     assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
-    let start = Instant::now();
-    while pidfile.exists() {
-        assert!(start.elapsed() < Duration::from_secs(8), "the daemon did not end");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let has_ended = within(Duration::from_secs(8), || !pidfile.exists());
+    assert!(has_ended, "the daemon did not end");
 }
 
 #[test]
 fn only_a_daemon_needs_its_pid_file_and_a_foreign_one_stays() {
     let (code, _, errors) = output_of(command(free_port(), &["--cores", "1", "-d", "-P", "/no/such/pid"]));
     assert!(code == Some(2) && errors.contains("/no/such/pid cannot be written"), "{errors}");
-    Server::start(&["--cores", "1", "-P", "/no/such/pid"]).connect().ask("mn\r\n", "MN\r\n");
+    Node::start(&["--cores", "1", "-P", "/no/such/pid"]).connect().ask("mn\r\n", "MN\r\n");
 
     let pidfile = path("foreign.pid");
-    let mut server = Server::start(&["--cores", "1", "-P", pidfile.to_str().unwrap()]);
+    let mut server = Node::start(&["--cores", "1", "-P", pidfile.to_str().unwrap()]);
     std::fs::write(&pidfile, "1\n").unwrap();
     server.signal(libc::SIGTERM);
     assert_eq!(server.wait(Duration::from_secs(30)), Some(0));
@@ -80,21 +77,17 @@ fn only_a_daemon_needs_its_pid_file_and_a_foreign_one_stays() {
 #[test]
 fn ports_are_written_for_those_who_ask_in_the_environment() {
     let file = path("ports");
-    let mut server = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut server = Command::new(program());
     server.args(["--cores", "1", "--port", "0", "--ip", "127.0.0.1,::1"]).env("MEMCACHED_PORT_FILENAME", &file);
-    let mut child = server.stdout(std::process::Stdio::null()).spawn().unwrap();
-    let start = Instant::now();
-    while !file.exists() && start.elapsed() < Duration::from_secs(8) {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let mut child = Process::spawn(server.stdout(std::process::Stdio::null()));
+    until(|| file.exists());
     let text = std::fs::read_to_string(&file).unwrap();
     let ports: Vec<(&str, u16)> =
         text.lines().map(|line| line.split_once(": ").unwrap()).map(|(family, port)| (family, port.parse().unwrap())).collect();
     assert_eq!(ports.iter().map(|(family, _)| *family).collect::<Vec<_>>(), ["TCP INET", "TCP INET6"]);
     Client::new(std::net::TcpStream::connect(("127.0.0.1", ports[0].1)).unwrap()).ask("mn\r\n", "MN\r\n");
     Client::new(std::net::TcpStream::connect(("::1", ports[1].1)).unwrap()).ask("mn\r\n", "MN\r\n");
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
     let _ = std::fs::remove_file(file);
 }
 
@@ -165,7 +158,7 @@ fn a_supervisor_that_waits_is_told_of_the_start_and_of_the_end() {
     let port = free_port();
     let mut node = command(port, &["--cores", "2"]);
     let child = node.env("NOTIFY_SOCKET", &place).stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-    let mut server = Server { child: child.spawn().unwrap(), port };
+    let mut server = Node::launch(child, port);
     let heard = || {
         let mut text = [0; 64];
         let length = socket.recv(&mut text).unwrap();
@@ -197,7 +190,7 @@ fn the_machine_is_one_line_at_the_start_or_none() {
 
 #[test]
 fn the_end_of_a_node_is_quiet() {
-    for engine in ["pump", "epoll", "streams"] {
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
         let log = log_of(&["--cores", "2", "-vvv", "--io", engine]);
         assert!(log.contains("draining") && !log.contains("still active"), "{log}");
     }
@@ -205,7 +198,7 @@ fn the_end_of_a_node_is_quiet() {
 
 #[test]
 fn what_of_the_machine_wants_tuning_is_counted() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let wanting: usize = server.connect().stat("settings", "pbcache_tuning_wanting").parse().unwrap();
     let needs = pbcache::node::start::host::Needs { cores: 1, connections: 1024 };
     let findings = pbcache::node::start::host::check(&Default::default(), needs);
@@ -214,13 +207,9 @@ fn what_of_the_machine_wants_tuning_is_counted() {
 
 /// What a node logs from its start to its end.
 fn log_of(options: &[&str]) -> String {
-    let mut child = command(free_port(), options).spawn().unwrap();
-    let mut line = String::new();
-    std::io::BufRead::read_line(&mut std::io::BufReader::new(child.stdout.take().unwrap()), &mut line).unwrap();
-    // SAFETY: a signal to the process that was started above.
-    assert_eq!(unsafe { libc::kill(child.id() as i32, libc::SIGTERM) }, 0);
-    let Output { stderr, .. } = child.wait_with_output().unwrap();
-    let log = String::from_utf8(stderr).unwrap();
+    let port = free_port();
+    let mut node = Node::launch(&mut command(port, options), port);
+    let (line, log) = (node.child.first_line(), node.stop());
     assert!(line.starts_with("pbcache listens on "), "{line}{log}");
     log
 }
@@ -255,19 +244,17 @@ fn a_secret_that_cannot_be_read_is_a_sentence_with_and_without_a_ring() {
 #[test]
 fn a_unix_socket_alone_is_served_without_tcp() {
     let socket = path("alone.sock");
-    let mut server = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut server = Command::new(program());
     let mut child =
-        server.args(["--cores", "3", "-s", socket.to_str().unwrap()]).stdout(std::process::Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    std::io::BufRead::read_line(&mut std::io::BufReader::new(child.stdout.take().unwrap()), &mut line).unwrap();
+        Process::spawn(server.args(["--cores", "3", "-s", socket.to_str().unwrap()]).stdout(std::process::Stdio::piped()));
+    let line = child.first_line();
     assert!(line.starts_with(&format!("pbcache listens on {} with 3 cores", socket.display())), "{line}");
     for i in 0..10 {
         let mut client = Client { stream: std::os::unix::net::UnixStream::connect(&socket).unwrap() };
         client.ask(format!("set k{i} 0 0 1\r\nx\r\nget k{i}\r\n"), format!("STORED\r\nVALUE k{i} 0 1\r\nx\r\nEND\r\n"));
         assert_eq!(client.stat("settings", "inter"), "NULL");
     }
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
     let _ = std::fs::remove_file(socket);
 }
 
@@ -276,9 +263,9 @@ fn with_limit(options: &[&str], resource: u32, limit: u64) -> Command {
     limited(command(free_port(), options), resource, limit)
 }
 
-fn start_with_limit(options: &[&str], resource: u32, limit: u64) -> Server {
+fn start_with_limit(options: &[&str], resource: u32, limit: u64) -> Node {
     let port = free_port();
-    Server::spawn(limited(command(port, options), resource, limit), port)
+    Node::spawn(limited(command(port, options), resource, limit), port)
 }
 
 pub fn limited(mut command: Command, resource: u32, limit: u64) -> Command {
@@ -306,14 +293,11 @@ pub fn check(result: i32) -> std::io::Result<()> {
 #[test]
 fn a_reader_of_the_first_line_that_has_gone_does_not_end_the_node() {
     let port = free_port();
-    let mut child = command(port, &["--cores", "1"]).spawn().unwrap();
+    let mut child = Process::spawn(&mut command(port, &["--cores", "1"]));
     drop(child.stdout.take());
-    let start = Instant::now();
-    while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(start.elapsed() < Duration::from_secs(8), "the node does not listen");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    let mut server = Server { child, port };
+    let listens = within(Duration::from_secs(8), || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    assert!(listens, "the node does not listen");
+    let mut server = Node::new(child, port);
     server.connect().ask("mn\r\n", "MN\r\n");
     server.signal(libc::SIGTERM);
     assert_eq!(server.wait(Duration::from_secs(8)), Some(0));

@@ -7,15 +7,16 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use support::node::{self, Node};
+use support::ports::free_port;
+use support::process::RunToEnd;
 use support::skip;
-
-use crate::server::{Server, free_port};
 
 const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
 
 #[track_caller]
 fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap();
+    let output = command.run_to_end();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -29,7 +30,7 @@ fn programs(name: &str) -> Option<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name} {}", std::process::id()));
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).unwrap();
-    symlink(env!("CARGO_BIN_EXE_pbcache"), folder.join("pbcache")).unwrap();
+    symlink(node::program(), folder.join("pbcache")).unwrap();
     // Cargo builds only this package's programs for a test.
     symlink("/bin/true", folder.join("pbtune")).unwrap();
     Some(folder)
@@ -79,7 +80,7 @@ fn the_debian_package_starts_a_node_by_the_line_of_its_unit() {
     let mut node = Command::new("sh");
     node.args(["-c", &format!("exec {line}")]).env("PBCACHE_OPTIONS", format!("--port {port} --admin_port 0 --cores 1"));
     node.current_dir(&root).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let server = Server::spawn(node, port);
+    let server = Node::spawn(node, port);
     server.connect().ask("set k 0 0 1\r\nv\r\nget k\r\n", "STORED\r\nVALUE k 0 1\r\nv\r\nEND\r\n");
     assert!(server.connect().stat("settings", "inter").starts_with("127.0.0.1"), "the configuration file is read");
     fs::remove_dir_all(folder).unwrap();

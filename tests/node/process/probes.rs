@@ -4,17 +4,20 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use support::node::{self, Node, command};
+use support::ports::free_port;
+use support::wait::within;
 
 use super::sandbox::namespace::inside;
 use super::{output_of, path};
 use crate::admin::asking::{ask, exchange, get};
-use crate::admin::until;
+use crate::admin::get_until;
 use crate::disk::warm::{Site, stop};
-use crate::server::{Server, command, free_port};
 
 fn program(words: &str) -> Command {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut program = Command::new(node::program());
     program.args(words.split_whitespace()).stdout(Stdio::piped()).stderr(Stdio::piped());
     program
 }
@@ -29,7 +32,7 @@ fn health(words: &str, code: i32, part: &str) {
 #[test]
 fn the_probe_port_serves_three_paths_to_any_host_and_nothing_else() {
     let port = free_port();
-    let server = Server::start(&["--cores", "1", "--probe_port", &port.to_string(), "--admin_keys", "--drain_delay", "600"]);
+    let server = Node::start(&["--cores", "1", "--probe_port", &port.to_string(), "--admin_keys", "--drain_delay", "600"]);
     server.connect().ask("set hidden 0 0 1\r\nx\r\n", "STORED\r\n");
     for path in ["/healthz", "/readyz"] {
         let answer = ask(port, "GET", path, "Host: pod.example.com\r\n", "");
@@ -46,7 +49,7 @@ fn the_probe_port_serves_three_paths_to_any_host_and_nothing_else() {
     assert_eq!(output_of(check), (Some(0), "ok\n".into(), String::new()));
 
     server.signal(libc::SIGTERM);
-    until(port, "/readyz", |answer| answer.status == 503);
+    get_until(port, "/readyz", |answer| answer.status == 503);
     health(&format!("--probe_port {port}"), 0, "ok");
     health(&format!("--probe_port {port} --ready"), 1, "the node is about to end");
 }
@@ -58,22 +61,19 @@ fn a_node_that_waits_for_its_ring_is_healthy_and_not_ready() {
     for option in ["--probe_port", "--admin_port"] {
         let [port, seed, watched] = [(); 3].map(|()| free_port());
         let words = ["--cores", "1", "--join", &format!("127.0.0.1:{seed}"), option, &watched.to_string()];
-        let _waiting = Server { child: command(port, &words).spawn().unwrap(), port };
-        let start = Instant::now();
-        while TcpStream::connect(("127.0.0.1", watched)).is_err() {
-            assert!(start.elapsed() < Duration::from_secs(20), "{option} does not listen");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let _waiting = Node::launch(&mut command(port, &words), port);
+        let listens = within(Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", watched)).is_ok());
+        assert!(listens, "{option} does not listen");
         assert_eq!([get(watched, "/healthz").status, get(watched, "/metrics").status], [200, 200]);
         let reason = format!("waiting to join its ring (--join 127.0.0.1:{seed})");
         health(&format!("{option} {watched} --ready"), 1, &reason);
 
-        let _seed = Server::spawn(command(seed, &["--cores", "1"]), seed);
+        let _seed = Node::spawn(command(seed, &["--cores", "1"]), seed);
         // The end of the start cuts the connections of that moment.
-        while exchange(watched, b"GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n").is_none_or(|answer| answer.status != 200) {
-            assert!(start.elapsed() < Duration::from_secs(60), "{option} never tells of readiness");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let is_ready = within(Duration::from_secs(60), || {
+            exchange(watched, b"GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n").is_some_and(|answer| answer.status == 200)
+        });
+        assert!(is_ready, "{option} never tells of readiness");
     }
 }
 
@@ -119,7 +119,7 @@ fn health_fails_where_no_node_answers() {
     health("--redy", 1, "--redy is unknown");
     health("--help", 0, "usage: pbcache health");
     // The clients' port takes the path for a key.
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     server.connect().ask("set healthz 0 0 1\r\nx\r\n", "STORED\r\n");
     health(&format!("--probe_port {}", server.port), 1, "status 200");
     health(&format!("--probe_port {} --ready", server.port), 1, "status 204");
@@ -129,7 +129,7 @@ fn health_fails_where_no_node_answers() {
 fn health_needs_no_options_and_takes_no_other_node_for_its_own() {
     inside("health", |namespace| {
         namespace.raise_loopback();
-        let _server = Server::spawn(program("--cores 1"), 11211);
+        let _server = Node::spawn(program("--cores 1"), 11211);
         health("", 0, "ok");
         health("--ready --cores 1", 0, "ok");
         health("--port 11212", 1, "the admin port of the node at 0.0.0.0:11211");
@@ -144,7 +144,7 @@ fn the_probe_port_admits_only_incoming_ip_and_loopback() {
         for (port, incoming, is_admitted) in [(1, "", false), (2, "--incoming_ip 100.64.0.0/10", true)] {
             let options =
                 format!("--cores 1 --ip 100.64.0.5 --port 1121{port} --probe_port 1128{port} --admin_port 0 {incoming}");
-            let _server = Server::spawn(program(&options), 0);
+            let _server = Node::spawn(program(&options), 0);
             let mut probe = TcpStream::connect(format!("100.64.0.5:1128{port}")).unwrap();
             _ = std::io::Write::write_all(&mut probe, b"GET /healthz HTTP/1.0\r\n\r\n");
             assert_eq!(std::io::read_to_string(probe).is_ok_and(|answer| answer.ends_with("ok\n")), is_admitted);

@@ -15,7 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::server::{Server, command};
+use support::node::{Node, command};
+use support::uring;
+use support::wait::until;
 
 /// Clients of one address, over and over: half of them ask once and close, the others ask on as long as they can.
 struct Clients {
@@ -56,9 +58,7 @@ impl Clients {
     /// Waits until so many more requests are answered.
     fn await_answers(&self, count: u64) {
         let wanted = self.seen.answers.load(Relaxed) + count;
-        while self.seen.answers.load(Relaxed) < wanted {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        until(|| self.seen.answers.load(Relaxed) >= wanted);
     }
 
     fn stop(self) -> Arc<Seen> {
@@ -109,7 +109,7 @@ fn restart(rounds: usize, options: &[&str]) {
         Ok(stream)
     });
     for round in 0..rounds {
-        let mut server = Server::spawn(command(port, options), port);
+        let mut server = Node::spawn(command(port, options), port);
         clients.await_answers(100);
         server.signal(libc::SIGTERM);
         assert_eq!(server.wait(END_MAX), Some(0), "round {round}");
@@ -129,13 +129,16 @@ fn fifty_restarts_on_one_port_reset_nobody() {
 
 #[test]
 fn restarts_with_stock_streams_reset_nobody() {
+    if uring::is_refused() {
+        return;
+    }
     restart(10, &["--cores", "2", "--conn_limit", "500", "--io", "streams"]);
 }
 
 #[test]
 fn restarts_on_a_unix_socket_reset_nobody() {
     let path: PathBuf = std::env::temp_dir().join(format!("pbcache-test-{}-restart.sock", std::process::id()));
-    for engine in ["pump", "epoll", "streams"] {
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
         let place = path.clone();
         let clients = Clients::start(move || {
             let stream = UnixStream::connect(&place)?;
@@ -144,7 +147,7 @@ fn restarts_on_a_unix_socket_reset_nobody() {
         });
         for round in 0..10 {
             let options = ["--cores", "2", "--io", engine, "--unix_socket", path.to_str().unwrap()];
-            let mut server = Server::start(&options);
+            let mut server = Node::start(&options);
             clients.await_answers(100);
             server.signal(libc::SIGTERM);
             assert_eq!(server.wait(END_MAX), Some(0), "{engine}, round {round}");

@@ -2,11 +2,11 @@
 //!
 //! Lives here: commands that wait, transactions and scripts. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
 
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
+use support::wait::until;
 
-use crate::server::Server;
-
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -21,7 +21,7 @@ fn counts(client: &mut Redis, name: &str) -> [u64; 2] {
 #[test]
 fn a_command_that_waits_counts_once_and_so_do_its_keys() {
     for cores in ["1", "3"] {
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         let [mut admin, mut one, mut other] = [(); 3].map(|()| connect(&server));
         assert_eq!(admin.ask("XGROUP CREATE s g $ MKSTREAM"), "OK");
         one.send("BLPOP a b 0");
@@ -38,7 +38,7 @@ fn a_command_that_waits_counts_once_and_so_do_its_keys() {
 
 #[test]
 fn exec_counts_wherever_its_keys_lie() {
-    let server = Server::start(&["--cores", "3"]);
+    let server = Node::start(&["--cores", "3"]);
     let mut client = connect(&server);
     for key in 0..8 {
         client.ask(&format!("MULTI; INCR {key}; EXEC; MULTI; INCR {key}; INCR other; EXEC"));
@@ -48,7 +48,7 @@ fn exec_counts_wherever_its_keys_lie() {
 
 #[test]
 fn the_commands_of_scripts_count_wherever_these_run() {
-    let server = Server::start(&["--cores", "3"]);
+    let server = Node::start(&["--cores", "3"]);
     let mut client = connect(&server);
     for key in ["a", "b", "c", "d"] {
         for name in ["KEYS[1]", "'n' .. KEYS[1]"] {
@@ -63,6 +63,6 @@ fn the_commands_of_scripts_count_wherever_these_run() {
 
 #[test]
 fn command_list_has_the_names_of_commandstats() {
-    let names = connect(&Server::start(&["--cores", "1"])).ask("COMMAND LIST");
+    let names = connect(&Node::start(&["--cores", "1"])).ask("COMMAND LIST");
     assert!(["get", "client", "client|list"].iter().all(|name| names.split(' ').any(|own| own == *name)), "{names}");
 }

@@ -4,11 +4,14 @@
 
 use std::ops::Range;
 
-use support::redis::{Redis, until};
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::redis::Redis;
+use support::uring;
+use support::wait::until;
 
-use crate::server::{Server, command, free_port};
-
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -26,7 +29,7 @@ fn count(client: &mut Redis, pattern: &str) -> usize {
 
 #[test]
 fn noeviction_refuses_writes_until_another_policy_is_set() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "16"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "16"]);
     let mut client = connect(&server);
     assert_eq!(client.ask("CONFIG SET maxmemory-policy noeviction"), "OK");
     let refused = write(&mut client, "SET k# @", 0..5000, 4000);
@@ -46,7 +49,7 @@ fn noeviction_refuses_writes_until_another_policy_is_set() {
 fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
     for cores in ["1", "3"] {
         let options = ["--cores", cores, "--memory_size", "16", "--redis_config", "maxmemory-policy=volatile-lru"];
-        let server = Server::start(&options);
+        let server = Node::start(&options);
         let mut client = connect(&server);
         // Both kinds lie in the same segments.
         assert_eq!(write(&mut client, "SET lasting# @; SET a# @; EXPIRE a# 1000", 0..1200, 3000), 0);
@@ -65,7 +68,7 @@ fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
 /// The core of a database that is `together` soon has nothing to evict of its own.
 #[test]
 fn other_cores_evict_for_keys_without_an_expiry() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "24", "--database", "1=together"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "24", "--database", "1=together"]);
     let mut client = connect(&server);
     assert_eq!(write(&mut client, "SET cached# @ EX 1000", 0..6000, 4000), 0);
     assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-ttl; SELECT 1"), "OK; OK");
@@ -78,7 +81,7 @@ fn other_cores_evict_for_keys_without_an_expiry() {
 
 #[test]
 fn maxclients_refuses_newcomers_and_keeps_those_who_are_there() {
-    let server = Server::start(&["--cores", "1", "--redis_config", "maxclients=2"]);
+    let server = Node::start(&["--cores", "1", "--redis_config", "maxclients=2"]);
     let [mut first, mut second] = [(); 2].map(|()| connect(&server));
     assert_eq!([first.ask("PING"), second.ask("PING")], ["PONG"; 2]);
     assert_eq!(server.connect().line(), "ERROR Too many open connections");
@@ -90,7 +93,7 @@ fn maxclients_refuses_newcomers_and_keeps_those_who_are_there() {
 }
 
 /// Seconds until the kernel probes the one connection to this port; `None` if it never will.
-fn keepalive_s(server: &Server) -> Option<u64> {
+fn keepalive_s(server: &Node) -> Option<u64> {
     let (table, local) = (std::fs::read_to_string("/proc/net/tcp").unwrap(), format!("0100007F:{:04X}", server.port));
     let mut sockets = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let (timer, ticks) = sockets.find(|fields| fields[1] == local && fields[3] == "01")?[5].split_once(':')?;
@@ -99,7 +102,7 @@ fn keepalive_s(server: &Server) -> Option<u64> {
 
 #[test]
 fn tcp_keepalive_reaches_new_connections() {
-    let server = Server::start(&["--cores", "1", "--redis_config", "tcp-keepalive=5000"]);
+    let server = Node::start(&["--cores", "1", "--redis_config", "tcp-keepalive=5000"]);
     let mut client = connect(&server);
     assert_eq!(client.ask("CONFIG GET tcp-keepalive"), "tcp-keepalive 5000");
     until(|| keepalive_s(&server).is_some_and(|seconds| (4000..=5000).contains(&seconds)));
@@ -110,7 +113,7 @@ fn clients_that_leave_too_much_unread_are_closed() {
     for (limit, request) in
         [("normal 1mb 0 0", "GET long"), ("normal 0 1mb 1", "GET long"), ("pubsub 0 1mb 1", "SUBSCRIBE news")]
     {
-        let server = Server::start(&["--cores", "1", "--max_item_size", "20m"]);
+        let server = Node::start(&["--cores", "1", "--max_item_size", "20m"]);
         let (mut client, mut slow, long) = (connect(&server), connect(&server), "v".repeat(16 << 20));
         assert_eq!(client.call(&["CONFIG", "SET", "client-output-buffer-limit", limit]), "OK");
         assert!(client.ask("CONFIG GET client-output-buffer-limit").contains(&limit.replace("1mb", "1048576")));
@@ -127,8 +130,8 @@ fn clients_that_leave_too_much_unread_are_closed() {
 
 #[test]
 fn the_hard_limit_of_subscribers_holds_with_either_io() {
-    for io in ["auto", "streams"] {
-        let server = Server::start(&["--cores", "1", "--io", io]);
+    for io in uring::usable(["auto", "streams"]) {
+        let server = Node::start(&["--cores", "1", "--io", io]);
         let (mut client, mut subscriber) = (connect(&server), connect(&server));
         assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
         assert_eq!(client.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1000 0 0"]), "OK");
@@ -144,7 +147,7 @@ fn the_hard_limit_of_subscribers_holds_with_either_io() {
 #[test]
 fn the_slow_log_has_a_slow_command_under_the_default_threshold() {
     for io in ["auto", "epoll"] {
-        let server = Server::start(&["--cores", "1", "--io", io]);
+        let server = Node::start(&["--cores", "1", "--io", io]);
         let mut client = connect(&server);
         // Ten million steps take more than 10 ms on any machine.
         assert_eq!(
@@ -158,7 +161,7 @@ fn the_slow_log_has_a_slow_command_under_the_default_threshold() {
 
 #[test]
 fn the_slow_log_keeps_to_its_length() {
-    let server = Server::start(&["--cores", "2", "--redis_config", "slowlog-log-slower-than=0,slowlog-max-len=3"]);
+    let server = Node::start(&["--cores", "2", "--redis_config", "slowlog-log-slower-than=0,slowlog-max-len=3"]);
     let mut client = connect(&server);
     (0..5).for_each(|_| _ = client.ask("GET k"));
     assert_eq!(client.ask("SLOWLOG LEN; CONFIG SET slowlog-max-len 0; SLOWLOG LEN"), "3; OK; 0");
@@ -167,14 +170,8 @@ fn the_slow_log_keeps_to_its_length() {
 #[test]
 fn settings_are_given_at_the_start() {
     let limits = "client-output-buffer-limit=pubsub 2mb 0 0";
-    let server = Server::start(&[
-        "--cores",
-        "1",
-        "--redis_config",
-        "notify-keyspace-events=E$,MAXMEMORY=32mb",
-        "--redis_config",
-        limits,
-    ]);
+    let server =
+        Node::start(&["--cores", "1", "--redis_config", "notify-keyspace-events=E$,MAXMEMORY=32mb", "--redis_config", limits]);
     let (mut client, mut subscriber) = (connect(&server), connect(&server));
     assert_eq!(subscriber.ask("SUBSCRIBE __keyevent@0__:set"), "subscribe __keyevent@0__:set 1");
     until(|| client.ask("PUBSUB NUMSUB __keyevent@0__:set").ends_with(" 1"));
@@ -194,7 +191,7 @@ fn a_wrong_setting_ends_the_start_and_is_not_repeated() {
         ("maxmemory=1", "at least 8mb"),
         ("appendonly=yes", "use --durability instead."),
     ] {
-        let output = command(free_port(), &["--redis_config", setting]).output().unwrap();
+        let output = command(free_port(), &["--redis_config", setting]).run_to_end();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && errors.contains(sentence) && !errors.contains("hunter2"), "{setting}: {errors}");
     }
@@ -202,8 +199,8 @@ fn a_wrong_setting_ends_the_start_and_is_not_repeated() {
 
 #[test]
 fn shutdown_needs_its_option_and_promises_no_snapshot() {
-    assert!(connect(&Server::start(&["--cores", "1"])).ask("SHUTDOWN").contains("--enable_shutdown"));
-    let mut server = Server::start(&["--cores", "1", "--enable_shutdown"]);
+    assert!(connect(&Node::start(&["--cores", "1"])).ask("SHUTDOWN").contains("--enable_shutdown"));
+    let mut server = Node::start(&["--cores", "1", "--enable_shutdown"]);
     assert!(connect(&server).ask("SHUTDOWN SAVE").contains("without --durability"));
     assert_eq!(connect(&server).ask("SHUTDOWN NOSAVE"), "closed");
     assert_eq!(server.wait(std::time::Duration::from_secs(30)), Some(0));

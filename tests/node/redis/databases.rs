@@ -2,9 +2,10 @@
 //!
 //! Lives here: what clients see of a node with two cores. Not here: the law of what is kept (`core/engine/kept`), the option (`options`).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::{Client, Server};
+use support::node::{Client, Node};
+use support::wait::within;
 
 /// Words of a command as they are sent.
 fn words(line: &str) -> String {
@@ -12,14 +13,14 @@ fn words(line: &str) -> String {
     words.iter().fold(format!("*{}\r\n", words.len()), |all, word| all + &format!("${}\r\n{word}\r\n", word.len()))
 }
 
-fn client(server: &Server, database: u8) -> Client {
+fn client(server: &Node, database: u8) -> Client {
     let mut client = server.connect();
     client.ask(words(&format!("SELECT {database}")), "+OK\r\n");
     client
 }
 
 /// A figure of each core.
-fn by_core(server: &Server, name: &str) -> Vec<u64> {
+fn by_core(server: &Node, name: &str) -> Vec<u64> {
     let mut client = server.connect();
     client.send("stats shards\r\n");
     let lines = client.lines_until("END");
@@ -29,7 +30,7 @@ fn by_core(server: &Server, name: &str) -> Vec<u64> {
 
 #[test]
 fn all_keys_of_a_database_that_lies_together_are_on_one_core() {
-    let server = Server::start(&["--cores", "2", "--database", "1=together"]);
+    let server = Node::start(&["--cores", "2", "--database", "1=together"]);
     let mut one = client(&server, 1);
     (0..100).for_each(|number| one.ask(words(&format!("SET {{tag{number}}}:{number} v")), "+OK\r\n"));
     let mut items = by_core(&server, "items");
@@ -55,7 +56,7 @@ fn all_keys_of_a_database_that_lies_together_are_on_one_core() {
 /// answer, not wait. Cure: whoever may wait for another core is served by the thread that can.
 #[test]
 fn workers_wait_for_jobs_of_several_queues_whichever_core_they_are_on() {
-    let server = Server::start(&["--cores", "2", "--database", "1=together,keep"]);
+    let server = Node::start(&["--cores", "2", "--database", "1=together,keep"]);
     let mut workers: Vec<Client> = (0..8).map(|_| client(&server, 1)).collect();
     workers.iter_mut().for_each(|worker| worker.send(words("BLPOP urgent normal 20")));
     let mut boss = client(&server, 1);
@@ -63,14 +64,11 @@ fn workers_wait_for_jobs_of_several_queues_whichever_core_they_are_on() {
         boss.send(words("MULTI") + &words("INCR jobs") + &words(&format!("RPUSH normal job{job}")) + &words("EXEC"));
         boss.expect(format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{job}\r\n:1\r\n"));
         // Each job is taken before the next one comes, so that the queue is as long each time.
-        let end = Instant::now() + Duration::from_secs(10);
-        loop {
+        let is_taken = within(Duration::from_secs(10), || {
             boss.send(words("EXISTS normal"));
-            if boss.line() == ":0" {
-                break;
-            }
-            assert!(Instant::now() < end, "nobody takes job {job}");
-        }
+            boss.line() == ":0"
+        });
+        assert!(is_taken, "nobody takes job {job}");
     });
     let mut jobs: Vec<String> = workers
         .iter_mut()
@@ -85,7 +83,7 @@ fn workers_wait_for_jobs_of_several_queues_whichever_core_they_are_on() {
 
 #[test]
 fn what_is_kept_outlives_a_cache_that_fills_the_memory() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "16", "--database", "1=together,keep"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "16", "--database", "1=together,keep"]);
     let (mut queue, mut cache) = (client(&server, 1), server.connect());
     let value = "v".repeat(1000);
     let mut fill = |from: u32| {

@@ -4,17 +4,19 @@
 
 use std::process::Command;
 
-use support::redis::{Redis, until};
+use support::node::{self, Node};
+use support::ports::free_port;
+use support::redis::Redis;
 use support::skip;
+use support::wait::until;
 
 use crate::flash::FlashFile;
-use crate::server::{self, Server, free_port};
 
-fn compare(server: &Server, protocol: &str) {
+fn compare(server: &Node, protocol: &str) {
     compare_groups(server, protocol, &["scripts", "libraries", "stream", "sort", "geo"]);
 }
 
-fn compare_groups(server: &Server, protocol: &str, groups: &[&str]) {
+fn compare_groups(server: &Node, protocol: &str, groups: &[&str]) {
     if Command::new("redis-server").arg("--version").output().is_err() {
         return skip::because("redis-server is not installed");
     }
@@ -35,12 +37,12 @@ fn compare_groups(server: &Server, protocol: &str, groups: &[&str]) {
 
 #[test]
 fn one_core_answers_as_redis_does() {
-    compare(&Server::start(&["--cores", "1"]), "3");
+    compare(&Node::start(&["--cores", "1"]), "3");
 }
 
 #[test]
 fn four_cores_answer_as_redis_does() {
-    compare(&Server::start(&["--cores", "4"]), "2");
+    compare(&Node::start(&["--cores", "4"]), "2");
 }
 
 #[test]
@@ -57,7 +59,7 @@ fn a_ring_answers_as_redis_does() {
     let ports = [free_port(), free_port()];
     let ring: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
     let ring: Vec<&str> = ring.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
-    let [member, _other] = ports.map(|port| Server::spawn(server::command(port, &ring), port));
+    let [member, _other] = ports.map(|port| Node::spawn(node::command(port, &ring), port));
     until(|| Redis::connect(&member.address().to_string()).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");
     compare(&member, "2");
 }

@@ -18,7 +18,8 @@ mod transactions;
 
 use std::ops::Range;
 
-use crate::server::{Client, Server};
+use support::node::{Client, Node};
+use support::uring;
 
 /// Words as an array of RESP.
 fn array(words: &[&str]) -> String {
@@ -26,7 +27,7 @@ fn array(words: &[&str]) -> String {
 }
 
 /// One figure of `INFO`.
-fn info(server: &Server, section: &str, name: &str) -> String {
+fn info(server: &Node, section: &str, name: &str) -> String {
     let mut client = server.connect();
     client.send(array(&["INFO", section]));
     let (lines, prefix) = (client.lines_until(""), format!("{name}:"));
@@ -44,7 +45,7 @@ fn subscribe(client: &mut Client, numbers: Range<usize>) -> String {
 /// Cause: the bound of short commands, and a silent limit. Cure: such commands may be long, and are refused whole at the limit.
 #[test]
 fn one_command_subscribes_up_to_the_limit_and_not_beyond() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut client = server.connect();
     let answer = subscribe(&mut client, 0..65_535);
     client.expect(answer);
@@ -60,7 +61,7 @@ fn one_command_subscribes_up_to_the_limit_and_not_beyond() {
 /// Symptom: a subscriber that paused for 8 MB was closed. Cause: Redis' soft limit served as the hard one. Cure: 32 MB, memory permitting.
 #[test]
 fn a_subscriber_may_leave_20_mb_unread_but_not_50() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "200"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "200"]);
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     let answer = subscribe(&mut subscriber, 0..1);
     subscriber.expect(answer);
@@ -77,7 +78,7 @@ fn a_subscriber_may_leave_20_mb_unread_but_not_50() {
 /// Symptom: threads piled up. Cause: each delayed flush waited on its own. Cure: one deadline in the control loop.
 #[test]
 fn delayed_flushes_take_no_threads_and_the_last_one_is_told() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let threads = || std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().count();
     let (mut client, mut tracker, before) = (server.connect(), server.connect(), threads());
     tracker.send("HELLO 3\r\nCLIENT TRACKING ON\r\n");
@@ -91,8 +92,8 @@ fn delayed_flushes_take_no_threads_and_the_last_one_is_told() {
 /// Symptom: `CONFIG SET timeout` was answered OK and closed nobody. Cause: it was only remembered. Cure: it replaces `--idle_timeout`.
 #[test]
 fn a_timeout_that_is_set_closes_silent_clients() {
-    for io in ["auto", "streams"] {
-        let server = Server::start(&["--cores", "1", "--io", io]);
+    for io in uring::usable(["auto", "streams"]) {
+        let server = Node::start(&["--cores", "1", "--io", io]);
         let mut client = server.connect();
         client.ask("CONFIG SET timeout 2\r\n", "+OK\r\n");
         assert_eq!(client.stream.peek(&mut [0]).ok(), Some(0), "{io}");
@@ -102,7 +103,7 @@ fn a_timeout_that_is_set_closes_silent_clients() {
 /// Symptom: alerts on errors never fired. Cause: `INFO` told a constant. Cure: the core of the client counts them.
 #[test]
 fn info_counts_errors() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = server.connect();
     client.ask(array(&["SET", "k", "v"]), "+OK\r\n");
     for request in ["INCR k", "LLEN k", "GET", "HGET k", "NOSUCH", "EXEC", "CONFIG SET hz x"] {
@@ -121,7 +122,7 @@ fn info_counts_errors() {
 /// The measure is the node's own CPU time for a walk, so a busy machine changes nothing.
 #[test]
 fn info_and_dbsize_do_not_walk_over_the_keys() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let (mut text, mut client) = (server.connect(), server.connect());
     let sets: Vec<String> =
         (0..100_000).map(|number| format!("set {number} 0 {} 0 noreply\r\n\r\n", number % 2 * 1000)).collect();
@@ -142,7 +143,7 @@ fn info_and_dbsize_do_not_walk_over_the_keys() {
 
 #[test]
 fn disabled_commands_are_refused_alone_and_in_a_transaction() {
-    let server = Server::start(&["--cores", "1", "-F", "-X"]);
+    let server = Node::start(&["--cores", "1", "-F", "-X"]);
     let mut client = server.connect();
     client.ask(array(&["SET", "k", "v"]), "+OK\r\n");
     let (flush, names) = ("flushing", "telling names of keys");
@@ -162,7 +163,7 @@ fn disabled_commands_are_refused_alone_and_in_a_transaction() {
 #[test]
 fn short_commands_in_a_blocked_pipeline_take_effect_once_and_in_order() {
     for cores in ["1", "2"] {
-        let (server, value) = (Server::start(&["--cores", cores]), "v".repeat(9000));
+        let (server, value) = (Node::start(&["--cores", cores]), "v".repeat(9000));
         let (mut requests, mut answers) = (array(&["HSET", "h", "f", &value]), ":1\r\n".to_string());
         for number in 0..500 {
             requests += &(array(&["HGET", "h", "f"]) + &array(&["INCR", &format!("n{}", number % 7)]));

@@ -2,15 +2,16 @@
 //!
 //! Lives here: what a monitor reads, and what it may cost. Not here: memcached's `watch` (`watch`).
 
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
+use support::uring;
+use support::wait::until;
 
-use crate::server::Server;
-
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
-fn monitor(server: &Server) -> Redis {
+fn monitor(server: &Node) -> Redis {
     let mut monitor = connect(server);
     assert_eq!(monitor.ask("MONITOR"), "OK");
     monitor
@@ -30,8 +31,8 @@ fn next(monitor: &mut Redis) -> String {
 /// core's news end that read.
 #[test]
 fn a_monitor_reads_each_command_once_and_in_order() {
-    for options in [["--cores", "3"], ["--io", "streams"]] {
-        let server = Server::start(&options);
+    for options in uring::usable([["--cores", "3"], ["--io", "streams"]]) {
+        let server = Node::start(&options);
         let (mut monitor, mut client) = (monitor(&server), connect(&server));
         let commands =
             "SET a 1; GET a; INCR b; MSET c 1 d 2; MGET a b c; PING; DBSIZE; BLPOP q 0.01; MULTI; LPUSH l x; DEL a b; EXEC";
@@ -61,7 +62,7 @@ fn a_monitor_reads_each_command_once_and_in_order() {
 
 #[test]
 fn the_commands_of_a_script_follow_its_own_line() {
-    let server = Server::start(&["--cores", "3"]);
+    let server = Node::start(&["--cores", "3"]);
     let (mut monitor, mut client) = (monitor(&server), connect(&server));
     assert_eq!(client.ask("SELECT 2"), "OK");
     next(&mut monitor);
@@ -78,7 +79,7 @@ fn the_commands_of_a_script_follow_its_own_line() {
 /// Symptom: a monitor saw a `MULTI` without an end. Cause: no refused request was shown. Cure: an aborted `EXEC` is.
 #[test]
 fn an_aborted_exec_is_shown() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let (mut monitor, mut client) = (monitor(&server), connect(&server));
     assert!(client.ask("MULTI; SET k; EXEC; PING").contains("EXECABORT"));
     let expected = [r#"0 client "MULTI""#, r#"0 client "EXEC""#, r#"0 client "PING""#];
@@ -87,7 +88,7 @@ fn an_aborted_exec_is_shown() {
 
 #[test]
 fn no_password_is_shown() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let (mut monitor, mut client) = (monitor(&server), connect(&server));
     client.ask("AUTH hunter2; AUTH default hunter2; AUHT hunter2; HELLO 2 AUTH default hunter2; ACL SETUSER ann >hunter2");
     client.ask(
@@ -100,7 +101,7 @@ fn no_password_is_shown() {
 
 #[test]
 fn a_monitor_is_closed_when_its_user_loses_the_right() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut admin, mut ann) = (connect(&server), connect(&server));
     assert_eq!(admin.ask("ACL SETUSER ann on >secret +monitor"), "OK");
     assert_eq!(ann.ask("AUTH ann secret; MONITOR"), "OK; OK");
@@ -110,7 +111,7 @@ fn a_monitor_is_closed_when_its_user_loses_the_right() {
 
 #[test]
 fn monitoring_ends_with_reset_and_not_with_a_subscription() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut monitor, mut client) = (monitor(&server), connect(&server));
     assert_eq!(monitor.ask("UNSUBSCRIBE"), "unsubscribe nil 0");
     assert_eq!(next(&mut monitor), r#"0 client "UNSUBSCRIBE""#);
@@ -118,12 +119,12 @@ fn monitoring_ends_with_reset_and_not_with_a_subscription() {
     assert_eq!(monitor.ask("RESET"), "RESET");
     client.ask("GET k");
     assert_eq!(monitor.ask("PING"), "PONG");
-    assert!(connect(&Server::start(&["--cores", "1", "--disable_watch"])).ask("MONITOR").contains("--disable_watch"));
+    assert!(connect(&Node::start(&["--cores", "1", "--disable_watch"])).ask("MONITOR").contains("--disable_watch"));
 }
 
 #[test]
 fn a_monitor_that_does_not_read_is_closed_and_holds_nobody_up() {
-    let server = Server::start(&["--cores", "1", "--redis_config", "client-output-buffer-limit=pubsub 1mb 0 0"]);
+    let server = Node::start(&["--cores", "1", "--redis_config", "client-output-buffer-limit=pubsub 1mb 0 0"]);
     let (_monitor, mut client, text) = (monitor(&server), connect(&server), "v".repeat(8000));
     until(|| {
         (0..50).for_each(|_| assert_eq!(client.call(&["ECHO", &text]), text));

@@ -2,13 +2,14 @@
 //!
 //! Lives here: nodes for the stories, and what only a lone node has. Not here: rings (`cluster/scripts`), the interpreter.
 
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
 use support::stories::scripts::{BUILT_TRANSFER, Stage, eval};
+use support::wait::until;
 
 use crate::disk::folder::{Site, array};
-use crate::server::Server;
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -16,7 +17,7 @@ fn connect(server: &Server) -> Redis {
 fn scripts_are_atomic_on_one_core_on_four_and_in_a_database_that_is_together() {
     for (cores, database) in [("1", 0), ("4", 0), ("4", 1)] {
         println!("--cores {cores}, database {database}");
-        let server = Server::start(&["--cores", cores, "--database", "1=together"]);
+        let server = Node::start(&["--cores", cores, "--database", "1=together"]);
         Stage { nodes: &[server.address().to_string()], database }.tell_all();
     }
 }
@@ -25,7 +26,7 @@ fn scripts_are_atomic_on_one_core_on_four_and_in_a_database_that_is_together() {
 /// Cure: the first line of its text is too.
 #[test]
 fn a_script_with_the_flag_no_writes_passes_a_pause_of_writes() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let [mut admin, mut reader, mut writer] = [(); 3].map(|()| connect(&server));
     let script = "#!lua flags=no-writes\nreturn redis.call('exists', KEYS[1])";
     let sha = admin.call(&["SCRIPT", "LOAD", script]);
@@ -44,7 +45,7 @@ const ENDLESS: &str = "redis.call('llen', ARGV[1] .. 'jobs') redis.call('dbsize'
 /// A long list is away from its core while a script has it. An open script in place must not find it empty.
 #[test]
 fn a_script_that_is_killed_gives_its_keys_back_and_holds_up_no_other_key() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let [mut endless, mut reader, mut other] = [(); 3].map(|()| connect(&server));
     assert_eq!(other.ask(&format!("RPUSH q:jobs{}", " job".repeat(5000))), "5000");
     endless.send_words(&["EVAL", ENDLESS, "0", "q:"]);
@@ -59,7 +60,7 @@ fn a_script_that_is_killed_gives_its_keys_back_and_holds_up_no_other_key() {
 
 #[test]
 fn a_full_node_refuses_a_script_before_its_first_write_and_lets_a_queue_shrink() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "16", "--database", "0=keep"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "16", "--database", "0=keep"]);
     let mut client = connect(&server);
     assert_eq!(client.ask(&format!("RPUSH q:wait{}", " job".repeat(5000))), "5000");
     let add = "return redis.call('set', ARGV[1] .. ARGV[2], string.rep('x', 20000))";
@@ -77,7 +78,7 @@ fn a_full_node_refuses_a_script_before_its_first_write_and_lets_a_queue_shrink()
 #[test]
 fn a_script_may_not_copy_the_whole_node() {
     // On the engines of sleeping cores it would need no copies.
-    let server = Server::start(&["--cores", "2", "--memory_size", "200", "--crossing", "read"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "200", "--crossing", "read"]);
     let mut client = connect(&server);
     (0..80).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE big{key} 999999 x")), "1000000"));
     let answer = eval(&mut client, "for key = 0, 79 do redis.call('strlen', 'big' .. key) end", &[], &[]);
@@ -88,7 +89,7 @@ fn a_script_may_not_copy_the_whole_node() {
 #[test]
 fn a_client_hears_of_the_keys_that_its_script_has_read() {
     for cores in ["1", "2"] {
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         let mut client = server.connect();
         client.send("HELLO 3\r\nCLIENT TRACKING ON\r\n");
         client.lines_until("+OK");
@@ -100,7 +101,7 @@ fn a_client_hears_of_the_keys_that_its_script_has_read() {
 
 #[test]
 fn a_pause_of_writes_holds_back_a_script_but_not_one_that_only_reads() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut writer, mut other) = (connect(&server), connect(&server));
     assert_eq!(other.ask("CLIENT PAUSE 60000 WRITE"), "OK");
     writer.send_words(&["EVAL", BUILT_TRANSFER, "0", "n", "1", "2"]);

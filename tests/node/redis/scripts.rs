@@ -7,20 +7,21 @@
 
 use pbcache::key::Key;
 use pbcache::routing::Routes;
+use support::node::Node;
 use support::ports::free_ports;
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::wait::until;
 
 use crate::admin::api::{post, start_with_token};
 use crate::admin::asking::get;
 use crate::admin::{self, sample};
-use crate::server::Server;
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
 /// Runs each script, expects these words in its answer, and then runs one that uses what they may have spoilt.
-fn survives(server: &Server, words: &str, scripts: &[&str]) {
+fn survives(server: &Node, words: &str, scripts: &[&str]) {
     const HARMLESS: &str = "redis.call('set', KEYS[1], ('%d'):format(#ARGV)) \
         return {redis.call('get', KEYS[1]), cjson.encode({{1}}), string.len('ab'), tostring(rawget(_G, 'x')), math.floor(1.5)}";
     let mut client = connect(server);
@@ -48,7 +49,7 @@ fn an_endless_script_ends_wherever_it_loops() {
     // Each takes a second, so they run side by side.
     std::thread::scope(|scope| {
         for scripts in SCRIPTS.chunks(4) {
-            let server = Server::start(&["--cores", "1", "--script_seconds", "1"]);
+            let server = Node::start(&["--cores", "1", "--script_seconds", "1"]);
             scope.spawn(move || survives(&server, "longer than --script_seconds", scripts));
         }
     });
@@ -80,7 +81,7 @@ fn a_greedy_script_ends_and_its_memory_is_free_again() {
 
 #[test]
 fn a_hostile_script_changes_nothing_for_the_next() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let writers = [
         "x = 1",
         "string.len = nil",
@@ -107,7 +108,7 @@ fn a_hostile_script_changes_nothing_for_the_next() {
 
 #[test]
 fn a_deep_script_ends_before_the_stack_of_its_thread() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let deep = [
         "local function f() return 1 + f() end f()",
         "local function f() return (('a'):gsub('a', f)) end f()",
@@ -133,7 +134,7 @@ fn start_script(shard_ports: u16, script: &str) -> [Redis; 2] {
 #[test]
 fn a_script_that_has_not_written_is_killed_from_another_core() {
     let ports = free_ports(2);
-    let _server = Server::start(&["--cores", "2", "--shard_ports", &ports.to_string()]);
+    let _server = Node::start(&["--cores", "2", "--shard_ports", &ports.to_string()]);
     let [mut runner, mut other] = start_script(ports, "redis.call('get', KEYS[1]) while true do end");
     until(|| other.ask("SCRIPT KILL") == "OK");
     assert!(runner.answer().starts_with("ERR Script killed by user with SCRIPT KILL... script: "));
@@ -167,7 +168,7 @@ fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
 
 #[test]
 fn scripts_that_are_loaded_or_in_use_outlast_a_flood_of_others() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut client = connect(&server);
     let loaded = client.call(&["SCRIPT", "LOAD", "return 'loaded'"]);
     let [used, idle] = ["return 'used'", "return 'idle'"].map(|text| {
@@ -181,14 +182,14 @@ fn scripts_that_are_loaded_or_in_use_outlast_a_flood_of_others() {
     assert_eq!(client.ask(&format!("SCRIPT EXISTS {loaded} {used} {idle}")), "1 1 0");
     assert!(client.ask("INFO memory").contains("number_of_cached_scripts:501\r\n"));
     let long = |bytes: usize| format!("return 1{}", " ".repeat(bytes - 8));
-    let server = Server::start(&["--cores", "1", "--max_item_size", "2m"]);
+    let server = Node::start(&["--cores", "1", "--max_item_size", "2m"]);
     assert_eq!(connect(&server).call(&["EVAL", &long(1 << 20), "0"]), "1");
     assert!(connect(&server).call(&["EVAL", &long((1 << 20) + 1), "0"]).starts_with("ERR a script may be 1 MiB long"));
 }
 
 #[test]
 fn a_script_that_fails_keeps_its_writes_and_their_events() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let [mut client, mut listener] = [(); 2].map(|()| connect(&server));
     assert_eq!(client.ask("CONFIG SET notify-keyspace-events KA"), "OK");
     assert_eq!(listener.ask("PSUBSCRIBE *"), "psubscribe * 1");
@@ -200,7 +201,7 @@ fn a_script_that_fails_keeps_its_writes_and_their_events() {
 
 #[test]
 fn a_script_has_the_rights_of_its_user() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = connect(&server);
     assert_eq!(client.ask("ACL SETUSER ann on >secret ~own* +@scripting +set; AUTH ann secret"), "OK; OK");
     let mut eval = |script: &str| client.call(&["EVAL", script, "1", "own", "foreign"]);
@@ -214,7 +215,7 @@ fn a_script_has_the_rights_of_its_user() {
 
 #[test]
 fn a_script_waits_for_nothing_and_may_send_thousands_of_words() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let waits = "return {redis.call('blpop', 'none', 0), redis.call('wait', 1, 0), redis.call('waitaof', 0, 1, 0)}";
     survives(&server, "nil 0 0 0", &[waits]);
     survives(&server, "7999", &["local t = {} for i = 1, 7999 do t[i] = i end return redis.call('lpush', 'l', unpack(t))"]);

@@ -2,9 +2,9 @@
 //!
 //! Lives here: what cluster clients ask of one node. Not here: rings (`cluster/slots.rs`), real clients (`clients`).
 
+use support::node::Node;
+use support::ports::free_port;
 use support::redis::Redis;
-
-use crate::server::{Server, free_port};
 
 fn connect(port: u16) -> Redis {
     Redis::connect(&format!("127.0.0.1:{port}"))
@@ -13,7 +13,7 @@ fn connect(port: u16) -> Redis {
 #[test]
 fn a_lone_node_has_all_slots_at_the_port_that_was_called() {
     let redis_port = free_port();
-    let server = Server::start(&["--cores", "2", "--redis_cluster", "even", "--redis_port", &redis_port.to_string()]);
+    let server = Node::start(&["--cores", "2", "--redis_cluster", "even", "--redis_port", &redis_port.to_string()]);
     let id = connect(server.port).ask("CLUSTER MYID");
     assert!(id.len() == 40 && id.bytes().all(|digit| digit.is_ascii_hexdigit()));
     for port in [server.port, redis_port] {
@@ -38,7 +38,7 @@ fn a_lone_node_has_all_slots_at_the_port_that_was_called() {
 
 #[test]
 fn clients_are_told_the_advertised_or_the_announced_address() {
-    let server = Server::start(&["--cores", "1", "--redis_cluster", "even", "--advertise", "127.0.0.9:7"]);
+    let server = Node::start(&["--cores", "1", "--redis_cluster", "even", "--advertise", "127.0.0.9:7"]);
     let mut client = connect(server.port);
     assert!(client.ask("CLUSTER SLOTS").starts_with("0 16383 127.0.0.9 7 "));
     assert_eq!(client.ask("CONFIG SET cluster-announce-ip cache.example cluster-announce-port 8"), "OK");
@@ -48,7 +48,7 @@ fn clients_are_told_the_advertised_or_the_announced_address() {
 
 #[test]
 fn slots_are_those_of_the_specification() {
-    let server = Server::start(&["--cores", "2", "--redis_cluster", "even"]);
+    let server = Node::start(&["--cores", "2", "--redis_cluster", "even"]);
     let mut client = connect(server.port);
     for (name, slot) in
         [("123456789", 0x31c3), ("foo", 12182), ("a{foo}b{bar}", 12182), ("foo{}{bar}", 8363), ("a{{bar}}", 4015), ("", 0)]
@@ -65,6 +65,6 @@ fn slots_are_those_of_the_specification() {
         client.ask("CLUSTER COUNTKEYSINSLOT 16384; CLUSTER GETKEYSINSLOT 1 -1"),
         "ERR Invalid slot; ERR Invalid slot or number of keys"
     );
-    let hiding = Server::start(&["--cores", "1", "--redis_cluster", "even", "--disable_dumping"]);
+    let hiding = Node::start(&["--cores", "1", "--redis_cluster", "even", "--disable_dumping"]);
     assert!(connect(hiding.port).ask("CLUSTER GETKEYSINSLOT 1 1").contains("disabled"));
 }

@@ -2,16 +2,17 @@
 //!
 //! Lives here: what needs a running node. Not here: the stories of waiting (`support::stories::streams`), single answers (`transcripts`).
 
+use support::node::Node;
 use support::redis::Redis;
 use support::stories::streams;
+use support::wait::until;
 
-use crate::disk::folder::{Run, Site, until};
-use crate::server::Server;
+use crate::disk::folder::{Run, Site};
 
 #[test]
 fn readers_wait_on_one_core_and_across_cores() {
     for cores in ["1", "3"] {
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         let node = server.address().to_string();
         streams::tell(&node, &node);
     }
@@ -19,7 +20,7 @@ fn readers_wait_on_one_core_and_across_cores() {
 
 #[test]
 fn a_crowd_waits_for_one_stream() {
-    let server = Server::start(&["--cores", "2", "--conn_limit", "4000"]);
+    let server = Node::start(&["--cores", "2", "--conn_limit", "4000"]);
     let node = server.address().to_string();
     let count = std::env::var("STREAM_WAITERS").map_or(150, |count| count.parse().unwrap());
     streams::a_crowd_waits(&node, &node, count);
@@ -27,7 +28,7 @@ fn a_crowd_waits_for_one_stream() {
 
 #[test]
 fn a_long_answer_shows_the_stream_of_its_moment() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "256"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "256"]);
     let [mut writer, mut reader] = [(); 2].map(|()| Redis::connect(&server.address().to_string()));
     let entry = |id: usize| format!("{id}-0 name{} {id:01000}", id % 3);
     for first in (1..=10_000).step_by(100) {

@@ -8,9 +8,8 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use support::node::Node;
 use support::random::Random;
-
-use crate::server::Server;
 
 /// A client that keeps what it has read, until it is told that it has changed.
 struct Keeper {
@@ -20,7 +19,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    fn new(server: &Server) -> Self {
+    fn new(server: &Node) -> Self {
         let stream = server.connect().stream;
         let mut keeper = Self { stream: BufReader::new(stream), kept: HashMap::new(), told: 0 };
         keeper.send("*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n");
@@ -81,7 +80,7 @@ impl Keeper {
 #[test]
 fn who_keeps_what_it_reads_has_nothing_old_once_writers_are_silent() {
     for cores in ["1", "4"] {
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         let (mut keeper, has_heard_enough) = (Keeper::new(&server), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let writers: Vec<_> = (0..3u64)
@@ -116,7 +115,7 @@ fn key(random: &mut Random) -> String {
 }
 
 /// Writes for a while, in one of two protocols. On a busy machine, it goes on until the reader has had its turns.
-fn write(server: &Server, number: u64, has_heard_enough: &AtomicBool) {
+fn write(server: &Node, number: u64, has_heard_enough: &AtomicBool) {
     let mut client = server.connect();
     let mut random = Random(number + 1);
     for round in (0..60_000).take_while(|round| *round < 3000 || !has_heard_enough.load(Relaxed)) {

@@ -2,16 +2,17 @@
 //!
 //! Lives here: the nodes for these stories. Not here: rings (`cluster/transactions`), single answers (`transcripts`).
 
+use support::node::Node;
 use support::redis::Redis;
 use support::stories::{postponed, quiet};
+use support::uring;
 
 use crate::disk::folder::{ALWAYS, Site};
-use crate::server::Server;
 
 #[test]
 fn commands_about_the_connection_take_effect_with_their_transaction() {
-    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams", "--cores 2 --database 1=together,keep"] {
-        let server = Server::start(&options.split(' ').collect::<Vec<_>>());
+    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams", "--cores 2 --database 1=together,keep"]) {
+        let server = Node::start(&options.split(' ').collect::<Vec<_>>());
         postponed::tell(&server.address().to_string());
     }
     let site = Site::new();
@@ -20,15 +21,15 @@ fn commands_about_the_connection_take_effect_with_their_transaction() {
 
 #[test]
 fn a_client_that_has_turned_replies_off_gets_none() {
-    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams"] {
-        let server = Server::start(&options.split(' ').collect::<Vec<_>>());
+    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
+        let server = Node::start(&options.split(' ').collect::<Vec<_>>());
         quiet::tell(&server.address().to_string());
     }
 }
 
 #[test]
 fn a_transaction_may_select_an_ordered_database_but_not_mix_it_with_others() {
-    let server = Server::start(&["--cores", "2", "--database", "2=ordered"]);
+    let server = Node::start(&["--cores", "2", "--database", "2=ordered"]);
     let mut client = Redis::connect(&server.address().to_string());
     assert_eq!(client.ask("MULTI; SELECT 2; INCR n; SELECT 0; EXEC; GET n"), "OK; QUEUED; QUEUED; QUEUED; OK 1 OK; nil");
     assert!(!client.ask("MULTI; INCR n; SELECT 2; INCR n; EXEC").ends_with(" 2"));
@@ -37,7 +38,7 @@ fn a_transaction_may_select_an_ordered_database_but_not_mix_it_with_others() {
 
 #[test]
 fn a_user_needs_the_right_to_a_postponed_command() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = Redis::connect(&server.address().to_string());
     assert_eq!(client.ask("ACL SETUSER u on >p ~a* +@all -client|list; AUTH u p"), "OK; OK");
     assert_eq!(client.ask("MULTI; SELECT 1; INCR a; EXEC; GET a"), "OK; QUEUED; QUEUED; OK 1; 1");
@@ -50,7 +51,7 @@ fn a_user_needs_the_right_to_a_postponed_command() {
 #[test]
 fn a_watched_key_that_comes_and_goes_fails_the_transaction() {
     for cores in ["1", "4"] {
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         let [mut client, mut second, mut other] = [(); 3].map(|()| Redis::connect(&server.address().to_string()));
         for (number, write) in
             ["SET # 1; DEL #", "RPUSH # a; LPOP #", "SET other 1; RENAME other #; FLUSHDB"].iter().enumerate()

@@ -3,16 +3,17 @@
 //! Lives here: running nodes, beside Redis and Valkey. Not here: a model and the stored bytes (`core/fields`),
 //! rings (`cluster/redis/fields`).
 
-use support::redis::{Redis, Value, until};
+use support::node::Node;
+use support::redis::{Redis, Value};
 use support::redis_data;
 use support::redis_server::{RedisServer, Release};
 use support::stories::{fields, ordered};
+use support::wait::until;
 
 use crate::disk::folder::Site;
 use crate::disk::warm;
-use crate::server::Server;
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -20,14 +21,14 @@ fn connect(server: &Server) -> Redis {
 fn random_commands_are_answered_as_by_redis() {
     for (seed, cores) in [(1, "1"), (2, "4")] {
         let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
-        let server = Server::start(&["--cores", cores]);
+        let server = Node::start(&["--cores", cores]);
         fields::compare(&mut connect(&server), &mut redis.connect(), "", seed, 3000);
     }
 }
 
 #[test]
 fn an_ordered_database_answers_as_redis_and_lets_fields_expire() {
-    let server = Server::start(&["--cores", "2", "--database", "2=ordered"]);
+    let server = Node::start(&["--cores", "2", "--database", "2=ordered"]);
     let mut client = ordered::connect(&server.address().to_string());
     fields::fill(&mut client, 100);
     fields::expect_rest(&mut client);
@@ -38,7 +39,7 @@ fn an_ordered_database_answers_as_redis_and_lets_fields_expire() {
 /// Symptom: a string that replaced a hash expired with the hash's last field. Cause: `KEEPTTL` kept the item's end. Cure: the key's own.
 #[test]
 fn keepttl_does_not_keep_the_deadline_of_a_field() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut client = connect(&server);
     client.ask("HSETEX a EX 99 FIELDS 1 f 1; HSETEX b EX 99 FIELDS 1 f 1; HSETEX c EX 99 FIELDS 1 f 1; EXPIREAT c 4000000000");
     assert_eq!(client.ask("SET a 1 KEEPTTL; MSETEX 2 b 1 c 1 KEEPTTL"), "OK; 1");
@@ -48,7 +49,7 @@ fn keepttl_does_not_keep_the_deadline_of_a_field() {
 #[test]
 fn commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let [found, expected] = [server.address().to_string(), redis.address()].map(|address| {
         let (mut client, mut listener) = (Redis::connect(&address), Redis::connect(&address));
         assert_eq!(client.ask("CONFIG SET notify-keyspace-events KA"), "OK");
@@ -76,7 +77,7 @@ fn commands_have_the_events_of_redis() {
 
 #[test]
 fn dumps_go_to_redis_and_come_from_redis_and_valkey() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut node = connect(&server);
     let carry = |source: &mut Redis, target: &mut Redis, key: &[u8]| {
         let dump = source.value(&[b"DUMP", key]);
@@ -133,7 +134,7 @@ fn deadlines_outlive_a_warm_restart() {
 
 #[test]
 fn every_way_to_a_hash_skips_expired_fields() {
-    let server = Server::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4"]);
     let mut client = connect(&server);
     client.ask("HSET r:1 gone 1 stays 2; HPEXPIRE r:1 1 FIELDS 1 gone; HEXPIRE r:1 999 FIELDS 1 stays; RPUSH ids 1");
     until(|| client.ask("HEXISTS r:1 gone") == "0");
@@ -153,7 +154,7 @@ fn every_way_to_a_hash_skips_expired_fields() {
 /// The item of such a hash has an expiry, but no client has given its key one.
 #[test]
 fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
-    let server = Server::start(&["--cores", "1", "-m", "16", "--redis_config", "maxmemory-policy=volatile-lru"]);
+    let server = Node::start(&["--cores", "1", "-m", "16", "--redis_config", "maxmemory-policy=volatile-lru"]);
     let mut client = connect(&server);
     client.ask(&format!("HSETEX small EX 999 FIELDS 1 a v; HSETEX large EX 999 FIELDS 1 a {}", "v".repeat(5000)));
     assert_eq!(client.ask("COPY large volatile; EXPIRE volatile 9999"), "1; 1");
@@ -168,7 +169,7 @@ fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
 #[test]
 fn short_collections_are_ordered_and_scanned_as_in_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let (mut node, mut redis) = (connect(&server), redis.connect());
     // The second set is too long to be packed.
     for (key, factor) in [("short", 1), ("long", 10_i64.pow(14))] {

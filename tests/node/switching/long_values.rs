@@ -4,15 +4,16 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
-use support::redis::{Redis, until};
-
-use crate::server::{Server, command, free_port};
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::redis::Redis;
+use support::wait::until;
 
 /// Symptom: a request above 8 MB ended its connection whatever `--max_item_size` said, unless it was a plain SET.
 /// Cause: only Redis' defaults gave a core room for one. Cure: a raised limit does too.
 #[test]
 fn any_command_takes_a_value_up_to_max_item_size_on_a_full_node() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "160", "--max_item_size", "24m"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "160", "--max_item_size", "24m"]);
     let (mut client, long) = (Redis::connect(&server.address().to_string()), "x".repeat(20 << 20));
     for key in 0..200 {
         assert_eq!(client.call(&["SET", &key.to_string(), &long[..1 << 20]]), "OK");
@@ -27,7 +28,7 @@ fn any_command_takes_a_value_up_to_max_item_size_on_a_full_node() {
 
 #[test]
 fn an_ordered_key_refuses_more_than_128_mb_and_names_that_limit() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "600", "--max_item_size", "200m", "--database", "1=ordered"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "600", "--max_item_size", "200m", "--database", "1=ordered"]);
     let (mut client, long) = (Redis::connect(&server.address().to_string()), "x".repeat(129 << 20));
     assert_eq!([client.call(&["SET", "key", &long]), client.ask("SELECT 1")], ["OK"; 2]);
     assert!(client.call(&["SET", "key", &long]).contains("128 MB at most"));
@@ -43,8 +44,8 @@ fn a_long_write_and_a_long_replica_may_take_their_time() {
     let members = format!("127.0.0.1:{},{slow}", ports[0]);
     let options =
         ["--cores", "1", "--memory_size", "400", "--max_item_size", "32m", "--redundancy", "2", "--ringnode", &members];
-    let near = Server::spawn(command(ports[0], &options), ports[0]);
-    let _far = Server::spawn(command(ports[1], &[&options[..], &["--advertise", &slow]].concat()), ports[1]);
+    let near = Node::spawn(command(ports[0], &options), ports[0]);
+    let _far = Node::spawn(command(ports[1], &[&options[..], &["--advertise", &slow]].concat()), ports[1]);
     let (mut client, long) = (Redis::connect(&near.address().to_string()), "x".repeat(28 << 20));
     for is_forwarded in [true, false] {
         let mut keys = (0..).map(|number| format!("key{number}"));

@@ -12,14 +12,13 @@ mod redis_conf;
 mod sentinel;
 mod streams;
 
+use support::node::Node;
 use support::redis_server::Folder;
 
-use crate::server::Server;
-
 /// A node that logs each write to this folder before it answers. Dropping it kills it, and the next one loads the log.
-fn logging_node(folder: &Folder, cores: &str) -> Server {
+fn logging_node(folder: &Folder, cores: &str) -> Node {
     let folder = folder.path().display().to_string();
-    Server::start(&[
+    Node::start(&[
         "--cores",
         cores,
         "--max_item_size",

@@ -5,21 +5,24 @@
 
 use std::process::Command;
 
-use support::redis::{Redis, until};
+use support::node::{self, Node};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::redis::Redis;
 use support::redis_server::{Folder, RedisServer, Release};
+use support::wait::until;
 
 use super::logging_node;
-use crate::server::{self, Server, free_port};
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
-fn ring() -> [Server; 2] {
+fn ring() -> [Node; 2] {
     let ports = [free_port(), free_port()];
     let options: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
     let options: Vec<&str> = options.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
-    let nodes = ports.map(|port| Server::spawn(server::command(port, &options), port));
+    let nodes = ports.map(|port| Node::spawn(node::command(port, &options), port));
     for node in &nodes {
         until(|| connect(node).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1; DEL a b c d e f") == "OK; 6");
     }
@@ -50,23 +53,23 @@ fn few_short_fields_and_members_keep_their_order_as_in_redis() {
     until(|| read(connect(&second)) == expected);
 }
 
-fn compare(server: &Server, options: &[&str]) {
+fn compare(server: &Node, options: &[&str]) {
     let Some(program) = Release::Redis8.program() else { return };
     let mut differ = Command::new("python3");
     differ.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/differ.py"), "--program"]).arg(program);
     differ.args(["--ours", &server.address().to_string(), "--only", "newer", "--runs", "1", "--length", "800"]);
-    let output = differ.args(options).output().unwrap();
+    let output = differ.args(options).run_to_end();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 
 #[test]
 fn one_core_answers_as_redis_8_does() {
-    compare(&Server::start(&["--cores", "1"]), &["--seed", "1", "--protocol", "3", "--events"]);
+    compare(&Node::start(&["--cores", "1"]), &["--seed", "1", "--protocol", "3", "--events"]);
 }
 
 #[test]
 fn four_cores_answer_as_redis_8_does() {
-    compare(&Server::start(&["--cores", "4"]), &["--seed", "2", "--database", "3"]);
+    compare(&Node::start(&["--cores", "4"]), &["--seed", "2", "--database", "3"]);
 }
 
 #[test]
@@ -76,7 +79,7 @@ fn a_ring_answers_as_redis_8_does() {
 
 #[test]
 fn keys_and_rights_are_those_of_the_original() {
-    let node = Server::start(&["--cores", "2"]);
+    let node = Node::start(&["--cores", "2"]);
     let of_redis =
         "SET a 1 IFEQ 1|SET a 1 IFDNE 1 GET|DELEX a|DELEX a IFEQ 1|DIGEST a|INCREX a|MSETEX 2 a b c d NX|MSETEX 1 a c";
     for (release, requests) in [(Release::Redis8, of_redis), (Release::Valkey9, "DELIFEQ a 1|MSETEX 2 a b c d")] {
@@ -97,7 +100,7 @@ fn keys_and_rights_are_those_of_the_original() {
 /// Hashes and streams have tests of their own.
 #[test]
 fn every_command_of_the_originals_is_known_or_refused_with_a_reason() {
-    let node = Server::start(&["--cores", "1"]);
+    let node = Node::start(&["--cores", "1"]);
     let mut client = connect(&node);
     let ours = client.ask("COMMAND LIST");
     for release in [Release::Redis8, Release::Valkey9] {
@@ -113,7 +116,7 @@ fn every_command_of_the_originals_is_known_or_refused_with_a_reason() {
 }
 
 /// Two clients set the same keys, and move one of them between databases. Each then reads one state, never a mixture.
-fn race(one: &Server, other: &Server) {
+fn race(one: &Node, other: &Node) {
     assert_eq!(connect(one).ask("SET moved 1"), "OK");
     std::thread::scope(|scope| {
         for (index, server) in [one, other].into_iter().enumerate() {
@@ -136,7 +139,7 @@ fn race(one: &Server, other: &Server) {
 
 #[test]
 fn msetex_and_a_queued_move_are_atomic_across_cores() {
-    let node = Server::start(&["--cores", "4"]);
+    let node = Node::start(&["--cores", "4"]);
     race(&node, &node);
 }
 
@@ -149,7 +152,7 @@ fn msetex_and_a_queued_move_are_atomic_across_nodes() {
 #[test]
 fn msetex_sets_nothing_if_one_item_is_too_long() {
     for cores in ["1", "4"] {
-        let node = Server::start(&["--cores", cores]);
+        let node = Node::start(&["--cores", cores]);
         let mut client = connect(&node);
         // The value alone passes the parser.
         let (key, value) = ("k".repeat(2000), "v".repeat((1 << 20) - 1000));
@@ -161,7 +164,7 @@ fn msetex_sets_nothing_if_one_item_is_too_long() {
 
 #[test]
 fn scripts_and_ordered_keys_have_the_commands() {
-    let node = Server::start(&["--cores", "4", "--database", "2=ordered"]);
+    let node = Node::start(&["--cores", "4", "--database", "2=ordered"]);
     let script = "return {redis.call('msetex', 2, ARGV[1], 1, ARGV[2], 2, 'NX'), redis.call('delifeq', ARGV[2], 2)}";
     assert_eq!(connect(&node).call(&["EVAL", script, "0", "a", "b"]), "1 1");
     let mut client = connect(&node);
@@ -180,7 +183,7 @@ fn scripts_and_ordered_keys_have_the_commands() {
 fn a_queued_move_serves_waiters_and_survives_a_kill() {
     let folder = Folder::new();
     let options = ["--cores", "4", "--node_id", "one", "--durability", "always", "--data_dir", folder.path().to_str().unwrap()];
-    let node = Server::start(&options);
+    let node = Node::start(&options);
     let (mut client, mut waiter) = (connect(&node), connect(&node));
     assert_eq!(client.ask(&format!("RPUSH jobs first{}", " element".repeat(2000))), "2001");
     assert_eq!(waiter.ask("SELECT 1"), "OK");
@@ -192,14 +195,14 @@ fn a_queued_move_serves_waiters_and_survives_a_kill() {
     assert_eq!(waiter.answer(), "jobs first");
     node.signal(libc::SIGKILL);
     drop(node);
-    let node = Server::start(&options);
+    let node = Node::start(&options);
     let read = "LRANGE jobs 0 -1; SELECT 1; LLEN jobs; LRANGE jobs -2 -1; SELECT 2; LLEN copy";
     assert_eq!(connect(&node).ask(read), "new; OK; 2002; a b; OK; 2003");
 }
 
 #[test]
 fn a_queued_move_obeys_and_breaks_watches_and_refuses_a_script() {
-    let node = Server::start(&["--cores", "4"]);
+    let node = Node::start(&["--cores", "4"]);
     let (mut client, mut watcher) = (connect(&node), connect(&node));
     assert_eq!(watcher.ask("SELECT 1; WATCH a"), "OK; OK");
     assert_eq!(client.ask("WATCH a; SET a 1; MULTI; MOVE a 1; EXEC"), "OK; OK; OK; QUEUED; nil");

@@ -2,10 +2,12 @@
 //!
 //! Lives here: replies, ports, logins and options. Not here: failovers (`cluster/redis/sentinel.rs`), real clients (`clients`).
 
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::process::RunToEnd;
 use support::redis::Redis;
 
 use crate::disk::folder::Site;
-use crate::server::{Server, command, free_port};
 
 const ADDRESS: &str = "SENTINEL get-master-addr-by-name mymaster";
 
@@ -14,10 +16,10 @@ fn connect(port: u16) -> Redis {
 }
 
 /// A node, and its sentinel port.
-fn start(options: &[&str]) -> (Server, u16) {
+fn start(options: &[&str]) -> (Node, u16) {
     let port = free_port();
     let own = ["--cores", "4", "--redis_sentinel", "mymaster", "--redis_sentinel_port", &port.to_string()];
-    (Server::start(&[&own, options].concat()), port)
+    (Node::start(&[&own, options].concat()), port)
 }
 
 #[test]
@@ -81,7 +83,7 @@ fn refusals_have_reasons() {
     assert!(client.ask("SENTINEL HELP").contains("GET-MASTER-ADDR-BY-NAME"));
     assert!(client.ask("MULTI; SENTINEL MASTERS; EXEC").contains("not allowed inside a transaction; EXECABORT"));
     assert!(client.call(&["EVAL", "return redis.call('sentinel', 'masters')", "0"]).contains("not allowed from script"));
-    let plain = Server::start(&["--cores", "1"]);
+    let plain = Node::start(&["--cores", "1"]);
     assert!(connect(plain.port).ask(ADDRESS).ends_with("--redis_sentinel NAME"));
 }
 
@@ -91,7 +93,7 @@ fn a_draining_node_without_a_successor_names_nobody() {
     let mut client = connect(port);
     assert_ne!(client.ask(ADDRESS), "nil");
     server.signal(libc::SIGTERM);
-    support::redis::until(|| client.ask(ADDRESS) == "nil");
+    support::wait::until(|| client.ask(ADDRESS) == "nil");
     assert_eq!(client.ask("SENTINEL MASTERS"), "");
     assert!(client.ask("SENTINEL MASTER mymaster").starts_with("ERR no node is ready"));
 }
@@ -133,7 +135,7 @@ fn wrong_options_are_refused_with_the_remedy() {
         ("--redis_sentinel m --protocol ascii", "add --redis_port"),
         (&taken, "choose a free one"),
     ] {
-        let output = command(port, &options.split(' ').collect::<Vec<_>>()).output().unwrap();
+        let output = command(port, &options.split(' ').collect::<Vec<_>>()).run_to_end();
         assert!(String::from_utf8_lossy(&output.stderr).contains(remedy), "{options}: {output:?}");
     }
 }

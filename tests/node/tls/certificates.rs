@@ -4,9 +4,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, IsCa};
 use rustls::HandshakeKind;
+use support::wait::until;
 
 use super::{Authority, connect, provider, refusal};
-use crate::disk::folder::until;
 
 fn text(authority: &Authority, name: &str) -> String {
     std::fs::read_to_string(authority.path(name)).unwrap()

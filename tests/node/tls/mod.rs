@@ -16,9 +16,9 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use support::node::{Client, Node};
 
 use crate::disk::folder::{PATIENCE, Site};
-use crate::server::{Client, Server};
 
 const ENGINES: [&str; 3] = ["pump", "epoll", "streams"];
 
@@ -71,9 +71,9 @@ impl Authority {
     }
 
     /// A node with the certificate `node`.
-    fn start(&self, options: &str) -> Server {
+    fn start(&self, options: &str) -> Node {
         let options = self.expand(&format!("--tls_cert @node.pem --tls_key @node.key {options}"));
-        Server::start(&options.split_whitespace().collect::<Vec<_>>())
+        Node::start(&options.split_whitespace().collect::<Vec<_>>())
     }
 
     /// A client that trusts this authority, and may show a certificate of some authority.

@@ -6,17 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
+use support::node::Node;
+use support::ports::free_port;
+use support::uring;
+use support::wait::until;
 
 use super::{Authority, ENGINES, connect, plain, provider, refusal, rest};
 use crate::admin::asking::{ask, get};
 use crate::admin::sample;
-use crate::disk::folder::{array, until};
-use crate::server::{Server, free_port};
+use crate::disk::folder::array;
 
 #[test]
 fn the_wrong_kind_of_client_is_told_so() {
     let authority = Authority::new();
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let tls_port = free_port();
         let server = authority.start(&format!("--tls-port {tls_port} --cores 2 --io {engine}"));
         server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
@@ -40,7 +43,7 @@ fn the_wrong_kind_of_client_is_told_so() {
 #[test]
 fn one_port_serves_clients_with_and_without_tls_on_request() {
     let authority = Authority::new();
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls auto --tls_min 1.3 --cores 2 --io {engine}"));
         server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
         authority.connect(server.port).ask("mg k v\r\n", "VA 1\r\nx\r\n");
@@ -59,7 +62,7 @@ fn a_start_line_of_memcached_keeps_its_meaning() {
         "-Z -o ssl_chain_cert=@node.pem,ssl_key=@node.key,ssl_ca_cert=@ca.pem,ssl_verify_mode=1,ssl_min_version=3,ssl_session_cache \
          -l notls:127.0.0.1:{open},btls:127.0.0.1:{free},mtls:127.0.0.1:{strict} -t 1"
     ));
-    let server = Server::start(&line.split(' ').collect::<Vec<_>>());
+    let server = Node::start(&line.split(' ').collect::<Vec<_>>());
     let with = |own, port| connect(authority.config(provider(), Some(own)), port);
     for (name, value) in [("ssl_enabled", "yes"), ("ssl_verify_mode", "1"), ("ssl_min_version", "tlsv1.3")] {
         assert_eq!(plain(open).stat("settings", name), value);
@@ -80,7 +83,7 @@ fn a_certificate_names_its_user() {
     let authority = Authority::new();
     _ = [("reader", 2200), ("nobody", 2200), ("late", 2001)].map(|(name, year)| authority.issue(name, year));
     authority.write("users", "user default off\nuser reader on ~* +@read +acl|whoami\n");
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server =
             authority.start(&format!("--tls only --tls_ca @ca.pem --tls_users --users_file @users --cores 2 --io {engine}"));
         let config = |name| authority.config(provider(), Some((&authority, name)));

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use rustls::crypto::CryptoProvider;
 use rustls::{HandshakeKind, ProtocolVersion};
+use support::node::{self, Node};
+use support::ports::free_port;
 use support::random::Random;
+use support::uring;
+use support::wait::until;
 
 use super::{Authority, ENGINES, Secure, connect, plain, provider, rest};
-use crate::disk::folder::{PATIENCE, array, until};
-use crate::server::{self, Server};
+use crate::disk::folder::{PATIENCE, array};
 
 fn set(client: &mut Secure, key: &str, value: &[u8]) {
     client.ask([format!("set {key} 0 0 {}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat(), "STORED\r\n");
@@ -38,7 +41,7 @@ fn sealed(client: &mut Secure, request: &str) -> Vec<u8> {
 #[test]
 fn every_protocol_is_spoken() {
     let authority = Authority::new();
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 2 --io {engine}"));
         set(&mut authority.connect(server.port), "k", b"abc");
         authority.connect(server.port).ask(array("GET k"), "$3\r\nabc\r\n");
@@ -89,7 +92,7 @@ fn handshakes_and_records_may_be_cut_at_every_byte() {
         // Mostly long enough for the part to be read alone.
         std::thread::sleep(Duration::from_micros(500));
     };
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls auto --cores 1 --io {engine}"));
         let mut client = authority.connect(server.port);
         let mut request = "set n 0 0 1\r\n0\r\n";
@@ -117,7 +120,7 @@ fn handshakes_and_records_may_be_cut_at_every_byte() {
 #[test]
 fn a_damaged_or_repeated_record_ends_the_connection_without_effect() {
     let (authority, random) = (Authority::new(), &mut Random(2));
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 2 --io {engine}"));
         let mut witness = authority.connect(server.port);
         set(&mut witness, "n", b"0");
@@ -146,7 +149,7 @@ fn a_damaged_or_repeated_record_ends_the_connection_without_effect() {
 #[test]
 fn garbage_in_a_handshake_ends_it() {
     let (authority, random) = (Authority::new(), &mut Random(3));
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 2 --io {engine}"));
         let mut witness = authority.open(server.port);
         for round in 0..200 {
@@ -169,15 +172,18 @@ fn garbage_in_a_handshake_ends_it() {
 #[test]
 fn stalled_handshakes_delay_nobody_and_are_closed() {
     let authority = Authority::new();
-    let servers = ENGINES.map(|engine| authority.start(&format!("--tls only --cores 2 --conn_limit 200 --io {engine}")));
-    let stall = |server: &Server, number: usize| {
+    let servers: Vec<_> = uring::usable(ENGINES)
+        .into_iter()
+        .map(|engine| authority.start(&format!("--tls only --cores 2 --conn_limit 200 --io {engine}")))
+        .collect();
+    let stall = |server: &Node, number: usize| {
         let mut client = authority.connect(server.port);
         let hello = sealed(&mut client, "");
         client.stream.sock.write_all(&hello[..[0, 1, 50, hello.len()][number % 4]]).unwrap();
         client.stream.sock
     };
     let stalled: Vec<_> = servers.iter().flat_map(|server| (0..100).map(|number| stall(server, number))).collect();
-    let mut served = servers.each_ref().map(|server| authority.open(server.port));
+    let mut served: Vec<_> = servers.iter().map(|server| authority.open(server.port)).collect();
     served.iter_mut().for_each(|client| client.ask("mn\r\n", "MN\r\n"));
     for mut socket in stalled {
         socket.read_to_end(&mut Vec::new()).unwrap();
@@ -189,7 +195,7 @@ fn stalled_handshakes_delay_nobody_and_are_closed() {
 fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
     let authority = Authority::new();
     let value = noise(&mut Random(4), 1 << 20).repeat(12);
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 2 -m 128 -I 32m --io {engine}"));
         let mut writer = authority.connect(server.port);
         set(&mut writer, "large", &value);
@@ -215,7 +221,7 @@ fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
 #[test]
 fn subscribers_waiters_and_long_answers_are_served() {
     let authority = Authority::new();
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 2 --io {engine}"));
         let [mut subscriber, mut waiter, mut leaver, mut actor] = [(); 4].map(|()| authority.open(server.port));
         subscriber.ask(array("SUBSCRIBE c"), "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
@@ -259,17 +265,17 @@ fn a_connection_takes_its_keys_and_a_cut_record_to_another_core() {
 #[test]
 fn a_successor_takes_the_port_for_tls_and_the_predecessor_ends_its_connections_in_order() {
     let authority = Authority::new();
-    for engine in ENGINES {
-        let tls_port = server::free_port();
+    for engine in uring::usable(ENGINES) {
+        let tls_port = free_port();
         let options =
             format!("--tls_port {tls_port} --tls_cert @node.pem --tls_key @node.key --takeover @t --cores 2 --io {engine}");
         let options = authority.expand(&options);
         let options: Vec<_> = options.split(' ').collect();
-        let mut old = Server::start(&options);
+        let mut old = Node::start(&options);
         let (mut idle, mut stalled) = (authority.connect(tls_port), plain(tls_port));
         idle.ask("mn\r\n", "MN\r\n");
         stalled.send([22, 3]);
-        let new = Server::spawn(server::command(old.port, &options), old.port);
+        let new = Node::spawn(node::command(old.port, &options), old.port);
         assert_eq!((rest(&mut idle), stalled.read_to_end(), old.wait(PATIENCE)), (String::new(), Vec::new(), Some(0)));
         assert_eq!(authority.connect(tls_port).stat("", "pid"), new.pid().to_string());
     }
@@ -309,8 +315,8 @@ fn a_connection_that_the_node_ends_gets_close_notify() {
     let authority = Authority::new();
     authority.write("users", "user default on nopass ~* &* +@all\n");
     authority.write("token", "a-token-of-thirty-two-bytes-or-more");
-    for engine in ENGINES {
-        let admin_port = server::free_port();
+    for engine in uring::usable(ENGINES) {
+        let admin_port = free_port();
         let server = authority.start(&format!(
             "--tls auto --cores 2 -Y @users --admin_port {admin_port} --admin_token_file @token --io {engine}"
         ));
@@ -351,7 +357,7 @@ fn a_connection_that_the_node_ends_gets_close_notify() {
 #[test]
 fn a_pipeline_that_is_written_before_any_answer_is_read_gets_all_answers() {
     let (authority, key, count) = (Authority::new(), "k".repeat(200), 100_000);
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let server = authority.start(&format!("--tls only --cores 1 --memory_size 256 --io {engine}"));
         let mut client = authority.connect(server.port);
         set(&mut client, &key, b"abc");

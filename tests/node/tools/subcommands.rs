@@ -3,11 +3,12 @@
 //! Lives here: help, mistakes, spellings. Not here: the effect of orders (`cluster/operator`), the screen (`top`).
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pbcache::node::options::table::ROWS;
-
-use crate::server::Server;
+use support::node::{Node, program};
+use support::process::RunToEnd;
+use support::wait::until_ok;
 
 const ORDERS: [&str; 15] = [
     "status",
@@ -30,7 +31,7 @@ const ORDERS: [&str; 15] = [
 /// Standard output and standard error of a command line that ends with this code.
 #[track_caller]
 fn run(line: &str, code: i32) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_pbcache")).args(line.split(' ')).output().unwrap();
+    let output = Command::new(program()).args(line.split(' ')).run_to_end();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
     text
@@ -50,7 +51,7 @@ fn each_order_has_its_own_help() {
 
 #[test]
 fn options_stand_anywhere_and_mistakes_get_a_remedy() {
-    let server = Server::start(&["--cores", "1", "--node_id", "-a"]);
+    let server = Node::start(&["--cores", "1", "--node_id", "-a"]);
     let node = server.address();
     let ring = |line: &str, code| run(&format!("ring --node {node} {line}"), code);
     for line in [
@@ -80,22 +81,17 @@ fn options_stand_anywhere_and_mistakes_get_a_remedy() {
 
 #[test]
 fn a_plan_counts_one_item_in_the_singular() {
-    let first = Server::start(&["--cores", "1"]);
+    let first = Node::start(&["--cores", "1"]);
     let node = first.address().to_string();
-    let second = Server::start(&["--cores", "1", "--join", &node]);
+    let second = Node::start(&["--cores", "1", "--join", &node]);
     // The first node may not have heard of the second yet, and would be settled alone.
     run(&format!("ring --node {} wait settled", second.address()), 0);
     first.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     // The plan counts from statistics, which the cores publish a moment later.
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    until_ok(Duration::from_secs(30), || {
         let plans = [&first, &second].map(|server| run(&format!("ring --node {} leave --plan", server.address()), 0)).concat();
-        if plans.contains("about 1 item moves (") {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{plans}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        if plans.contains("about 1 item moves (") { Ok(()) } else { Err(plans) }
+    });
 }
 
 #[test]
@@ -122,7 +118,7 @@ fn bash_completes_options_values_and_orders() {
         ("ring wait s", "settled"),
         ("top --o", "--once"),
     ] {
-        let output = Command::new("bash").args(["-c", script, env!("CARGO_BIN_EXE_pbcache")]).args(typed.split(' ')).output();
-        assert_eq!(String::from_utf8_lossy(&output.unwrap().stdout).trim(), offered, "{typed}");
+        let output = Command::new("bash").args(["-c", script, program()]).args(typed.split(' ')).run_to_end();
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), offered, "{typed}");
     }
 }

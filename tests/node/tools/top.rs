@@ -9,12 +9,15 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use support::node::program;
+use support::ports::free_port;
+use support::process::{Process, RunToEnd};
+use support::wait::until_ok;
 
 use crate::admin::start;
-use crate::server::free_port;
 
 fn top(words: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_pbcache")).arg("top").args(words).stdin(Stdio::null()).output().unwrap()
+    Command::new(program()).arg("top").args(words).stdin(Stdio::null()).run_to_end()
 }
 
 fn address(port: u16) -> String {
@@ -76,13 +79,8 @@ fn in_a_terminal_it_goes_on_until_q_and_leaves_the_terminal_as_it_was() {
     let (mut server, port) = start(&["--cores", "1"]);
     let (mut screen, theirs) = terminal();
     let side = || Stdio::from(theirs.try_clone().unwrap());
-    let mut child = Command::new(env!("CARGO_BIN_EXE_pbcache"))
-        .args(["top", &address(port)])
-        .stdin(side())
-        .stdout(side())
-        .stderr(side())
-        .spawn()
-        .unwrap();
+    let mut child =
+        Process::spawn(Command::new(program()).args(["top", &address(port)]).stdin(side()).stdout(side()).stderr(side()));
     let mut seen = String::new();
     let mut wait_for = |text: &str, seen: &mut String| {
         let end = Instant::now() + Duration::from_secs(20);
@@ -103,14 +101,7 @@ fn in_a_terminal_it_goes_on_until_q_and_leaves_the_terminal_as_it_was() {
     wait_for("the statistics below are stale", &mut seen);
     let mut keys = screen.try_clone().unwrap();
     keys.write_all(b"xq").unwrap();
-    let end = Instant::now() + Duration::from_secs(10);
-    let status = loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            break status;
-        }
-        assert!(Instant::now() < end, "q did not end it");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+    let status = until_ok(Duration::from_secs(10), || child.try_wait().unwrap().ok_or("q did not end it"));
     assert!(status.success());
     let mut bytes = vec![0; 65536];
     let count = screen.read(&mut bytes).unwrap();

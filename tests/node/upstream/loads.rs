@@ -7,28 +7,29 @@ use std::sync::{Arc, Mutex};
 
 use pbcache::upstream::{Failure, Loaded, Upstream};
 use support::mock_upstream::MockUpstream;
+use support::node::{Client, Node};
+use support::uring;
+use support::wait::until;
 
 use crate::admin::asking;
-use crate::disk::folder::until;
-use crate::server::{Client, Server};
 
 const WAYS: [[&str; 4]; 3] =
     [["--cores", "1", "--io", "auto"], ["--cores", "4", "--io", "auto"], ["--cores", "2", "--io", "streams"]];
 
 /// Runs a story in each way, with an upstream for the prefix `u:` that has these settings.
-fn in_each_way(settings: &str, story: impl Fn(&Server, &MockUpstream)) {
-    for way in WAYS {
+fn in_each_way(settings: &str, story: impl Fn(&Node, &MockUpstream)) {
+    for way in uring::usable(WAYS) {
         let mock = MockUpstream::start();
         let upstream = mock.option(&format!("u:/timeout_ms=4000/call_ms=60000/absent=3600{settings}"));
         story(
-            &Server::start(&[&way[..], &["--memory_size", "64", "--http_max_age", "on", "--upstream", &upstream]].concat()),
+            &Node::start(&[&way[..], &["--memory_size", "64", "--http_max_age", "on", "--upstream", &upstream]].concat()),
             &mock,
         );
     }
 }
 
 /// A Redis client.
-fn redis(server: &Server) -> Client {
+fn redis(server: &Node) -> Client {
     let mut client = server.connect();
     client.ask("*1\r\n$4\r\nPING\r\n", "+PONG\r\n");
     client
@@ -231,7 +232,7 @@ fn a_key_is_not_absent_for_lack_of_time_while_its_source_answers() {
         Ok(false)
     });
     let [plain, named] = ["a:", "b:/away=miss"].map(|rule| mock.option(&format!("{rule}/timeout_ms=4000/call_ms=600000")));
-    let server = Server::start(&["--cores", "4", "--memory_size", "64", "--upstream", &plain, "--upstream", &named]);
+    let server = Node::start(&["--cores", "4", "--memory_size", "64", "--upstream", &plain, "--upstream", &named]);
     let mut clients = ["a", "b"].map(|prefix| {
         let mut client = redis(&server);
         mock.put(&format!("{prefix}:quick"), "1");
@@ -251,7 +252,7 @@ fn a_full_queue_gives_an_error_until_the_source_has_let_a_read_wait_in_vain() {
     let mock = MockUpstream::start();
     mock.close_gate();
     let upstream = mock.option("u:/timeout_ms=4000/call_ms=600000/threads=1/queue=1");
-    let server = Server::start(&["--cores", "1", "--memory_size", "64", "--upstream", &upstream]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "64", "--upstream", &upstream]);
     let mut client = redis(&server);
     client.send("GET u:running\r\n");
     mock.await_count("GET", "u:running", 1);

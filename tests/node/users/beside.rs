@@ -3,21 +3,21 @@
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use support::ports::free_port;
 use support::skip;
+use support::wait::until;
 
 use super::*;
-use crate::disk::folder::until;
-use crate::server::free_port;
 
 /// A Redis and a node without users, and a client of each.
-fn both() -> Option<[(Server, Client); 2]> {
+fn both() -> Option<[(Node, Client); 2]> {
     let port = free_port();
     let arguments = ["--save", "", "--bind", "127.0.0.1", "--port", &port.to_string()];
     let Ok(child) = Command::new("redis-server").args(arguments).stdout(Stdio::null()).spawn() else {
         skip::because("redis-server is not installed");
         return None;
     };
-    let servers = [Server { child, port }, Server::start(&["--cores", "1"])];
+    let servers = [Node::new(child, port), Node::start(&["--cores", "1"])];
     until(|| TcpStream::connect(servers[0].address()).is_ok());
     Some(servers.map(|server| {
         let client = server.connect();

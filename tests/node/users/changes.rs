@@ -2,16 +2,20 @@
 
 use std::process::Command;
 
+use support::node::program;
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::uring;
+use support::wait::until;
+
 use super::*;
 use crate::admin::asking::ask;
-use crate::disk::folder::until;
-use crate::server::free_port;
 
 const ALL: &str = "~* &* +@all";
 
 #[test]
 fn a_user_that_is_removed_or_off_is_cut_off() {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         let node = Guarded::start(&[("ann", ALL), ("bob", ALL)], &["--io", io]);
         for (user, command) in [("ann", "ACL DELUSER ann"), ("bob", "ACL SETUSER bob off")] {
             let mut clients = [node.redis(user), node.redis(user), node.redis(user), node.text(user)];
@@ -60,7 +64,7 @@ fn a_monitor_that_loses_its_right_is_cut_off() {
 
 #[test]
 fn requirepass_guards_all_protocols_and_spares_who_is_connected() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut earlier = server.connect();
     talk(&mut earlier, &[("CONFIG SET requirepass sesame", "OK"), ("CONFIG GET requirepass", "[requirepass, (redacted)]")]);
     talk(&mut server.connect(), &[("GET a", NO_AUTH), ("AUTH wrong", WRONG_PASSWORD), ("AUTH sesame", "OK"), ("GET a", "nil")]);
@@ -129,8 +133,8 @@ fn a_node_does_not_start_with_a_door_left_open() {
 }
 
 fn ring_tool(node: &Guarded, words: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
-    let output = command.arg("ring").args(words).args(["--node", &node.server.address().to_string()]).output().unwrap();
+    let mut command = Command::new(program());
+    let output = command.arg("ring").args(words).args(["--node", &node.server.address().to_string()]).run_to_end();
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
@@ -143,7 +147,7 @@ fn tools_need_the_secret_of_the_cluster_or_a_login() {
     let (without, with) = (Guarded::start(&[], &[]), Guarded::start(&[], &["--cluster_secret_file", secret]));
     assert!(ring_tool(&without, &["status"]).contains("give it and them --cluster_secret_file"));
     assert!(ring_tool(&with, &["status", "--cluster_secret_file", secret]).contains("normal"));
-    let open = Server::start(&["--cores", "1"]);
+    let open = Node::start(&["--cores", "1"]);
     open.connect().ask("set a 0 0 1\r\n1\r\n", "STORED\r\n");
     let source = open.address().to_string();
     assert!(ring_tool(&without, &["copy", &source]).contains("asks for a password; give --login_file"));

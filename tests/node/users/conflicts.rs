@@ -1,10 +1,11 @@
 //! Conflicts at the gate: a user reads, lists and resolves only the losers of keys that it has the rights to.
 
+use support::node::program;
 use support::redis::Redis;
 
 use super::*;
 use crate::admin::asking::ask;
-use crate::conflicts::ring::{CURRENT, Ring, versions};
+use crate::conflicts::ring::{CabledRing, versions};
 
 #[test]
 fn losers_need_the_rights_to_their_key() {
@@ -12,7 +13,7 @@ fn losers_need_the_rights_to_their_key() {
     let users = write(&site, "users", &file(&[("ann", "~cart:* %R~shelf:* %W~inbox:* ~x? +@all")]));
     let secret = write(&site, "secret", "swordfish under the bridge of sighs\n");
     let options = format!("-Y {} --cluster_secret_file {}", users.display(), secret.display());
-    let ring = Ring::of_programs([CURRENT; 2], &options, Some(&format!("admin admin{SECRET}")));
+    let ring = CabledRing::of_programs([program(); 2], &options, Some(&format!("admin admin{SECRET}")));
     let keys = ["cart:1", "shelf:1", "inbox:1", "xyz"];
     let [earlier, later] = ["a", "b"].map(|value| keys.map(|key| format!("SET {key} {value}")).join("; "));
     ring.split(&earlier, &later);

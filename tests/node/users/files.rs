@@ -1,5 +1,7 @@
 //! Files of users and passwords, as people type and save them.
 
+use support::ports::free_port;
+
 use super::*;
 
 /// Symptom: the wrapped line `~jobs:*` became the user `~jobs` with the password `*` and all rights. Cause: every line with a colon was
@@ -25,7 +27,7 @@ fn a_stray_line_is_no_user() {
         site.is_refused(&format!("--users_file {}", path.display()), "is refused: line 2: ");
     }
     let path = write(&site, "users", "  _web:one two\n  7:~a:*\n  jörg:three\n    user ann on >four\n");
-    let server = Server::start(&["--cores", "1", "-Y", path.to_str().unwrap()]);
+    let server = Node::start(&["--cores", "1", "-Y", path.to_str().unwrap()]);
     for token in ["_web one two", "7 ~a:*", "jörg three", "ann four"] {
         server.connect().ask(text_login(token), "STORED\r\n");
     }
@@ -43,7 +45,7 @@ fn encodings_and_line_ends_change_no_password() {
     let site = Site::new();
     let [users, password] = [("users", file(&[])), ("password", "first".into())].map(|(name, text)| write(&site, name, &text));
     let server =
-        Server::start(&["--cores", "1", "-Y", users.to_str().unwrap(), "--requirepass_file", password.to_str().unwrap()]);
+        Node::start(&["--cores", "1", "-Y", users.to_str().unwrap(), "--requirepass_file", password.to_str().unwrap()]);
     let mut admin = server.connect();
     talk(&mut admin, &[("AUTH first", "OK")]);
     for (index, encode) in encodings.into_iter().enumerate() {
@@ -70,7 +72,7 @@ fn a_file_that_is_too_long_is_refused() {
     let site = Site::new();
     let path = write(&site, "long", "");
     fs::File::options().write(true).open(&path).unwrap().set_len(17 << 20).unwrap();
-    let token = format!("--admin_port {} --admin_token_file", crate::server::free_port());
+    let token = format!("--admin_port {} --admin_token_file", free_port());
     for option in ["--users_file", "--requirepass_file", "--cluster_secret_file", &token] {
         site.is_refused(&format!("{option} {}", path.display()), "long is larger than");
     }

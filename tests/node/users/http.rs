@@ -70,6 +70,6 @@ fn a_body_is_refused_before_it_is_sent() {
 
 #[test]
 fn without_users_the_field_means_nothing() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     assert_eq!(ask(server.port, "PUT", "/key", &basic("nobody"), "value").status, 201);
 }

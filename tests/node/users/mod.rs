@@ -18,15 +18,16 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use support::node::{Client, Node};
+
 use crate::disk::folder::{Site, array};
-use crate::server::{Client, Server};
 
 /// Every user of these tests has this password behind its name.
 const SECRET: &str = "-has-a-long-secret";
 
 /// A node with two cores and a file of users. `admin` may do everything.
 struct Guarded {
-    server: Server,
+    server: Node,
     site: Site,
 }
 
@@ -35,7 +36,7 @@ impl Guarded {
     fn start(users: &[(&str, &str)], options: &[&str]) -> Self {
         let site = Site::new();
         let path = write(&site, "users", &file(users));
-        let server = Server::start(&[&["--cores", "2", "-m", "64", "-Y", path.to_str().unwrap()], options].concat());
+        let server = Node::start(&[&["--cores", "2", "-m", "64", "-Y", path.to_str().unwrap()], options].concat());
         Self { server, site }
     }
 

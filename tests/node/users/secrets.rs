@@ -2,21 +2,24 @@
 
 use std::io::{BufRead, BufReader};
 
+use support::node::command;
+use support::ports::free_port;
+use support::process::Process;
+
 use super::*;
 use crate::admin::asking::{ask, get};
 use crate::disk::folder::PATIENCE;
-use crate::server::{command, free_port};
 
 #[test]
 fn no_output_of_the_node_has_a_password() {
     let (site, port, admin_port) = (Site::new(), free_port(), free_port());
     let path = write(&site, "users", &file(&[("ann", "~* +@read")]));
     let options = ["--cores", "1", "-vv", "-Y", path.to_str().unwrap(), "--admin_port", &admin_port.to_string()];
-    let mut child = command(port, &options).spawn().unwrap();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut child = Process::spawn(&mut command(port, &options));
+    child.first_line();
     let errors = child.stderr.take().unwrap();
     let log = std::thread::spawn(|| std::io::read_to_string(errors).unwrap());
-    let mut node = Guarded { server: Server { child, port }, site };
+    let mut node = Guarded { server: Node::new(child, port), site };
     let (mut admin, mut monitor, mut watcher) = (node.redis("admin"), node.redis("admin"), node.text("admin"));
     assert_eq!([say(&mut admin, "CONFIG SET slowlog-log-slower-than 0"), say(&mut monitor, "MONITOR")], ["OK", "OK"]);
     watcher.ask("watch fetchers mutations connevents\r\n", "OK\r\n");

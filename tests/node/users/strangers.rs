@@ -3,8 +3,12 @@
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
+use support::ports::free_port;
+use support::uring;
+use support::wait::until;
+
 use super::*;
-use crate::disk::folder::{PATIENCE, until};
+use crate::disk::folder::PATIENCE;
 
 const ENGINES: [&str; 3] = ["pump", "epoll", "streams"];
 
@@ -19,7 +23,7 @@ fn open_count(clients: &mut [Client]) -> usize {
 }
 
 /// The node may have refused the connection already.
-fn call(server: &Server, bytes: &[u8]) -> Client {
+fn call(server: &Node, bytes: &[u8]) -> Client {
     let mut client = server.connect();
     _ = client.stream.write_all(bytes);
     client
@@ -31,7 +35,7 @@ fn call(server: &Server, bytes: &[u8]) -> Client {
 fn unfinished_requests_of_strangers_crowd_out_no_user() {
     let filling = "x".repeat(15_000);
     let halves = ["*3\r\n$4\r\nAUTH\r\n$16000\r\n", "set login 0 0 16000\r\n", "GET /k HTTP/1.1\r\nCookie: "];
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let node = Guarded::start(&[], &["--cores", "1", "--io", engine]);
         let mut user = node.redis("admin");
         let half = |number: usize| call(&node.server, format!("{}{filling}", halves[number % 3]).as_bytes());
@@ -61,12 +65,12 @@ fn a_stranger_has_a_deadline_that_bytes_do_not_renew() {
         idle.ask("mn\r\n", "MN\r\n");
         talk(&mut reset, &[("PING", NO_AUTH)]);
     };
-    std::thread::scope(|scope| ENGINES.into_iter().for_each(|engine| _ = scope.spawn(move || check(engine))));
+    std::thread::scope(|scope| uring::usable(ENGINES).into_iter().for_each(|engine| _ = scope.spawn(move || check(engine))));
 }
 
 #[test]
 fn a_stranger_that_reads_no_answers_is_closed() {
-    for engine in ENGINES {
+    for engine in uring::usable(ENGINES) {
         let node = Guarded::start(&[], &["--io", engine]);
         let (mut older, mut stranger) = (node.server.connect(), node.server.connect());
         stranger.stream.set_write_timeout(Some(PATIENCE)).unwrap();
@@ -84,11 +88,11 @@ fn callers_without_proof_are_bounded_in_number_and_time() {
     let site = Site::new();
     let secret = write(&site, "secret", &SECRET.repeat(2));
     let check = |is_ring: bool| {
-        let (port, absent_port) = (crate::server::free_port(), crate::server::free_port());
+        let (port, absent_port) = (free_port(), free_port());
         let [own, absent] = [port, absent_port].map(|port| format!("127.0.0.1:{port}"));
         let mut options = vec!["--cores", "2", "--conn_limit", "20", "--cluster_secret_file", secret.to_str().unwrap()];
         options.extend(["--ringnode", &own, "--ringnode", &absent].into_iter().filter(|_| is_ring));
-        let server = Server::spawn(crate::server::command(port, &options), port);
+        let server = Node::spawn(support::node::command(port, &options), port);
         let mut user = server.connect();
         user.ask("mn\r\n", "MN\r\n");
         let mut callers: Vec<_> = (0..400)

@@ -5,8 +5,9 @@
 
 use pbcache::call::Random;
 
-use crate::redis::{Redis, Value, until};
+use crate::redis::{Redis, Value};
 use crate::redis_data;
+use crate::wait::until;
 
 /// `K` is a key, `F` a field, `V` a value and `N` a number. `S` and `M` are moments in seconds and milliseconds, long ago or far ahead.
 /// `C` is a condition, `E` an option with a moment, and `W` any word. `#` counts the repetitions of the words behind it.

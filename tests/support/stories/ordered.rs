@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::random::Random;
-use crate::redis::{Redis, until};
+use crate::redis::Redis;
+use crate::wait::until;
 
 /// A client in database 2.
 pub fn connect(node: &str) -> Redis {

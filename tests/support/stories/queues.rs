@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use crate::random::Random;
-use crate::redis::{Redis, until};
+use crate::redis::Redis;
+use crate::wait::until;
 
 /// Symptom: a stopped worker cost the next job, and its connection stayed for good. Cause: the end of a waiting client's input was ignored, or
 /// never read behind pipelined requests. Cure: its socket is read on, and the end ends the wait.

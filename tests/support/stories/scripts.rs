@@ -4,7 +4,8 @@
 //!
 //! Lives here: the stories. Not here: the nodes (`node/placing`, `cluster/scripts`), what a script may say (`node/scripts`).
 
-use crate::redis::{Redis, until};
+use crate::redis::Redis;
+use crate::wait::until;
 
 /// Where a story is told.
 #[derive(Clone, Copy)]

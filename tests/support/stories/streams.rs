@@ -2,7 +2,8 @@
 //!
 //! Lives here: the stories. Not here: the nodes (`node/streams`, `cluster/streams`).
 
-use crate::redis::{Redis, until};
+use crate::redis::Redis;
+use crate::wait::until;
 
 /// Keys enough that some lie on each core and node.
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];

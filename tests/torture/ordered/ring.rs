@@ -11,6 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use support::random::Random;
+use support::wait::until_ok;
 
 use crate::nodes::{self, Nodes};
 use crate::plan::Shape;
@@ -190,13 +191,10 @@ impl Ring {
     /// # Panics
     /// The condition does not come about, or a node ends by itself.
     pub fn wait(&mut self, what: &str, mut check: impl FnMut(&Self) -> Result<(), String>) {
-        let begun = Instant::now();
-        loop {
+        until_ok(PATIENCE, || {
             assert_eq!(self.nodes.ended(), [], "nodes have ended by themselves");
-            let Err(why) = check(self) else { return };
-            assert!(begun.elapsed() < PATIENCE, "waited in vain until {what}: {why}");
-            sleep(Duration::from_millis(50));
-        }
+            check(self).map_err(|why| format!("waiting until {what}: {why}"))
+        });
     }
 }
 

@@ -3,22 +3,23 @@
 //! Lives here: `/api/v1/clients`. Not here: its guards (`orders`), `stats conns` (`stats`).
 
 use serde_json::json;
+use support::uring;
 
 use super::{TokenFile, event, json, post, start_with_token};
 use crate::admin::asking::get;
+use crate::admin::get_until;
 use crate::admin::others::Pair;
-use crate::admin::until;
 
 #[test]
 fn a_client_is_found_by_its_name_and_closed_alone() {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         let (server, port, _token) = start_with_token(&["--io", io]);
         let (mut named, mut other) = (server.connect(), server.connect());
         named.ask("CLIENT SETNAME worker+1\r\n", "+OK\r\n");
         other.ask("get k\r\n", "END\r\n");
         named.send("BLPOP jobs 0\r\n");
         let found =
-            json(&until(port, "/api/v1/clients?filter=er+1", |answer| json(answer)["clients"][0]["state"] == "blocked"));
+            json(&get_until(port, "/api/v1/clients?filter=er+1", |answer| json(answer)["clients"][0]["state"] == "blocked"));
         assert_eq!((&found["count"], &found["clients"][0]["name"]), (&json!(1), &json!("worker+1")));
         let first = json(&get(port, "/api/v1/clients?limit=1"));
         assert_eq!((&first["count"], first["clients"].as_array().unwrap().len()), (&json!(2), 1));
@@ -26,7 +27,7 @@ fn a_client_is_found_by_its_name_and_closed_alone() {
         assert_eq!(post(port, "clients/close", &chosen).status, 200);
         assert_eq!(named.read_to_end(), b"");
         other.ask("get k\r\n", "END\r\n");
-        until(port, "/api/v1/clients", |answer| json(answer)["count"] == 1);
+        get_until(port, "/api/v1/clients", |answer| json(answer)["count"] == 1);
         assert_eq!(post(port, "clients/close", &chosen).status, 404);
         assert_eq!(["limit=0", "filter=%z"].map(|query| get(port, &format!("/api/v1/clients?{query}")).status), [400; 2]);
     }
@@ -41,7 +42,7 @@ fn links_between_nodes_are_no_clients() {
     (0..20).for_each(|key| client.ask(format!("set k{key} 0 0 1\r\nx\r\n"), "STORED\r\n"));
     for (admin, count) in pair.admins.into_iter().zip([1, 0]) {
         event(admin, |figures| figures["connections"] == count);
-        until(admin, "/api/v1/clients", |answer| json(answer)["count"] == count);
+        get_until(admin, "/api/v1/clients", |answer| json(answer)["count"] == count);
     }
     assert_eq!(post(pair.admins[1], "clients/close", &json!({ "id": 1 })).status, 404);
 }

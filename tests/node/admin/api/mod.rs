@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use pbcache::limits::RESP_KEY_BYTES_MAX;
 use serde_json::Value;
+use support::node::Node;
 
 use crate::admin::asking::{self, Answer, ask, get};
-use crate::admin::{start, until};
-use crate::server::Server;
+use crate::admin::{get_until, start};
 
 const TOKEN: &str = "0123456789abcdef-token";
 
@@ -122,7 +122,7 @@ fn answers_are_as_described() {
     client.ask("set k 7 100 5\r\nhello\r\n", "STORED\r\n");
     client.ask("get k\r\n", "VALUE k 7 5\r\nhello\r\nEND\r\n");
     let document = json(&get(port, "/api/v1/openapi.json"));
-    until(port, "/api/v1/stats", |answer| json(answer)["totals"]["get_hits"] == 1);
+    get_until(port, "/api/v1/stats", |answer| json(answer)["totals"]["get_hits"] == 1);
     let plain = "node ring stats settings storage peers handoff nodes conns keys top slow memory history members clients upstreams ordered \
         safety options scan";
     for path in plain.split(' ').map(|path| format!("/api/v1/{path}")) {
@@ -168,7 +168,7 @@ fn the_core_that_is_told_is_the_one_that_has_the_key() {
         told[place["core_here"].as_u64().unwrap() as usize] += 1;
     }
     let items = |answer: &Answer| [0, 1].map(|core| json(answer)["cores"][core]["items"].as_u64().unwrap());
-    until(port, "/api/v1/stats", |answer| items(answer).iter().sum::<u64>() == 32);
+    get_until(port, "/api/v1/stats", |answer| items(answer).iter().sum::<u64>() == 32);
     assert_eq!(items(&get(port, "/api/v1/stats")), told);
 }
 
@@ -241,7 +241,7 @@ pub fn post(port: u16, path: &str, body: &Value) -> Answer {
     ask(port, "POST", &format!("/api/v1/{path}"), &fields, &body.to_string())
 }
 
-pub fn start_with_token(options: &[&str]) -> (Server, u16, TokenFile) {
+pub fn start_with_token(options: &[&str]) -> (Node, u16, TokenFile) {
     let token = TokenFile::new();
     let mut all = vec!["--cores", "2", "--admin_token_file", token.0.to_str().unwrap()];
     all.extend(options);
@@ -370,7 +370,7 @@ fn a_watcher_hears_of_a_node_that_joins() {
     let (server, port) = start(&["--cores", "1"]);
     let mut sizes = events(port).take(60).filter_map(|event| Some(event["ring"]["nodes"].as_array()?.len()));
     assert_eq!(sizes.next(), Some(1));
-    let _joiner = Server::start(&["--cores", "1", "--join", &server.address().to_string()]);
+    let _joiner = Node::start(&["--cores", "1", "--join", &server.address().to_string()]);
     assert!(sizes.any(|size| size == 2));
 }
 
@@ -381,7 +381,7 @@ fn the_node_keeps_figures_while_no_page_is_open() {
     let samples = |answer: &Answer| json(answer)["samples"].as_array().unwrap().clone();
     let first = samples(&get(port, "/api/v1/history")).remove(0);
     server.connect().ask("get k\r\n", "END\r\n");
-    let later = until(port, "/api/v1/history", |answer| samples(answer).last().unwrap()["gets"] == 1);
+    let later = get_until(port, "/api/v1/history", |answer| samples(answer).last().unwrap()["gets"] == 1);
     assert_eq!(samples(&later)[0], first);
     let later = json(&later);
     assert_eq!((&later["day_period_s"], &later["day_samples"]), (&240.into(), &vec![first].into()), "the day is coarser");

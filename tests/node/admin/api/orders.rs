@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{TOKEN, TokenFile, expect_as_described, json, post, start_with_token};
 use crate::admin::asking::{Answer, ask, get};
 use crate::admin::others::Pair;
-use crate::admin::{sample, start, until};
+use crate::admin::{get_until, sample, start};
 
 #[track_caller]
 fn expect_refusal(answer: &Answer, status: u16, words: &str) {
@@ -18,7 +18,7 @@ fn expect_refusal(answer: &Answer, status: u16, words: &str) {
 
 /// Waits until the ring is settled with owners of these weights.
 fn settled(port: u16, weights: &[u64]) -> Value {
-    json(&until(port, "/api/v1/members", |answer| {
+    json(&get_until(port, "/api/v1/members", |answer| {
         let status = &json(answer)["status"];
         let owners = status["nodes"].as_array().into_iter().flatten().filter(|node| node["state"] == "normal");
         status["settled"] == true && owners.filter_map(|node| node["weight"].as_u64()).eq(weights.iter().copied())
@@ -88,7 +88,7 @@ fn a_plan_changes_nothing_and_an_order_reaches_its_node() {
     assert!(members["status"]["pace"] == 700 && members["log"].to_string().contains("weight 3"), "{members}");
     // The links are older than this view, which is no reason for an alarm.
     for admin in [port, second_port] {
-        until(admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
+        get_until(admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
         assert_eq!(sample(&get(admin, "/metrics").body, "pbcache_peer_view_differs", ""), 0.0);
     }
     expect_refusal(&post(port, "orders/pin", &json!({ "what": "key k", "to": "a --force" })), 400, "takes what");

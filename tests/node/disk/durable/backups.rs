@@ -4,8 +4,10 @@ use std::io::{BufRead, BufReader};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
+use support::wait::until;
+
 use super::ordered::start_with;
-use crate::disk::folder::{ALWAYS, Run, Site, until};
+use crate::disk::folder::{ALWAYS, Run, Site};
 use crate::disk::snapshots::tool;
 
 /// Symptom: a restored fencing counter began at 1. Cause: a backup left the ordered log out. Cure: it copies that log too.

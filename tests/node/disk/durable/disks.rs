@@ -7,10 +7,13 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use support::mock_upstream::MockUpstream;
+use support::node::{Node, command};
+use support::ports::free_port;
 use support::skip;
+use support::uring;
+use support::wait::until;
 
-use super::{IOS, PATIENCE, Redis, Site, until};
-use crate::server::{Server, command, free_port};
+use super::{IOS, PATIENCE, Redis, Site};
 
 /// Lets the disk hang, and returns when something waits for it: the write of `send`, or now and then the log's own work.
 fn hang(site: &Site, send: impl FnOnce()) {
@@ -30,7 +33,7 @@ fn is_silent(stream: &TcpStream, witness: &mut Redis) -> bool {
 }
 
 /// A write with its answer, and a read that would show it.
-fn check_held(site: &Site, writer_node: &Server, reader_node: &Server, [write, answer, read]: [&str; 3]) {
+fn check_held(site: &Site, writer_node: &Node, reader_node: &Node, [write, answer, read]: [&str; 3]) {
     let [mut writer, mut reader, mut witness] = [writer_node, reader_node, writer_node].map(Redis::connect);
     let before = reader.ask(read);
     hang(site, || writer.send(write));
@@ -61,7 +64,7 @@ fn writes_and_their_readers_wait_for_the_disk() {
         ["SET #b 1", "OK", "DBSIZE"],
         ["FLUSHALL", "OK", "GET #b"],
     ];
-    for io in IOS {
+    for io in uring::usable(IOS) {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 2 --io {io}"));
         for (tag, case) in ["{a}", "{b}", "{c}"].into_iter().flat_map(|tag| cases.map(|case| (tag, case))) {
@@ -72,7 +75,7 @@ fn writes_and_their_readers_wait_for_the_disk() {
 
 #[test]
 fn transactions_waiters_and_quiet_stores_wait_but_other_readers_do_not() {
-    for io in IOS {
+    for io in uring::usable(IOS) {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 2 --io {io}"));
         let [mut writer, mut worker, mut witness, mut quiet] = [&server; 4].map(Redis::connect);
@@ -87,7 +90,7 @@ fn transactions_waiters_and_quiet_stores_wait_but_other_readers_do_not() {
             site.switch("hang", false);
             assert_eq!([writer.answer().unwrap(), worker.answer().unwrap()], ["1 OK".into(), format!("{key} job")]);
 
-            let mut memcached = crate::server::Client { stream: quiet.0.get_mut() };
+            let mut memcached = support::node::Client { stream: quiet.0.get_mut() };
             hang(&site, || memcached.send(format!("ms {key} 1 q\r\nv\r\n")));
             memcached.send("mn\r\n");
             assert!(is_silent(memcached.stream, &mut witness));
@@ -126,7 +129,7 @@ fn a_write_that_has_waited_for_a_load_waits_for_the_disk_and_a_loaded_value_keep
 
 #[test]
 fn a_long_pipeline_stops_behind_a_held_answer_and_goes_on_in_order() {
-    for io in IOS {
+    for io in uring::usable(IOS) {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 1 --io {io}"));
         let ([mut client, mut witness], value) = ([&server; 2].map(Redis::connect), "v".repeat(5000));
@@ -149,7 +152,7 @@ fn answers_of_a_ring_wait_for_the_disks() {
         let mut command = command(port, &["--durability", "always", "--cores", "2"]);
         command.args(ports.map(|port| format!("--ringnode=127.0.0.1:{port}")));
         command.arg("--data_dir").arg(site.folder.join(port.to_string())).env("PBCACHE_DISK_SWITCHES", &site.folder);
-        Server::spawn(command, port)
+        Node::spawn(command, port)
     });
     for key in 0..16 {
         check_held(&site, &nodes[key % 2], &nodes[key / 2 % 2], [&format!("SET {key} v"), "OK", &format!("GET {key}")]);
@@ -158,7 +161,7 @@ fn answers_of_a_ring_wait_for_the_disks() {
 
 #[test]
 fn a_disk_that_fails_gives_no_yes_and_writes_go_on_when_it_is_back() {
-    for io in IOS {
+    for io in uring::usable(IOS) {
         let (site, options) = (Site::new(), format!("--durability always --cores 2 --io {io}"));
         let server = site.start(&options);
         let mut client = Redis::connect(&server);
@@ -213,7 +216,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     }
     let (mut command, node) = (mounted(), site.command(port, options));
     command.arg(node.get_program()).args(node.get_args()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let server = Server::spawn(command, port);
+    let server = Node::spawn(command, port);
     let inside = format!("/proc/{}/root{}", server.pid(), data.display());
     assert!(std::fs::write(format!("{inside}/ballast"), vec![0; 72 << 20]).is_err());
     let (mut client, value) = (Redis::connect(&server), "v".repeat(80_000));

@@ -1,19 +1,20 @@
 //! A node whose file system is full. The law: it starts, serves reads, takes deletes and can be backed up.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
+use support::process::Process;
 use support::skip;
+use support::wait::until;
 
 use super::Redis;
 use super::ordered::ORDERED;
-use crate::disk::folder::{Run, Site, until};
+use crate::disk::folder::{Run, Site};
 use crate::disk::snapshots::tool;
 
 const OPTIONS: &str = "--cores 1 -m 16 --database 1=keep";
 
 /// A small tmpfs, which lasts as long as the process that has mounted it.
-struct SmallDisk(Child);
+struct SmallDisk(Process);
 
 impl SmallDisk {
     /// Moves the data folder of the site onto it.
@@ -21,17 +22,12 @@ impl SmallDisk {
         let script = format!(r#"mount -t tmpfs -o size={megabytes}m none "$0" && echo mounted && exec cat"#);
         let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", &script]).arg(&site.root).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut disk = Self(command.spawn().ok()?);
-        BufReader::new(disk.0.stdout.take()?).lines().next()?.ok()?;
+        let mut disk = Self(command.spawn().ok()?.into());
+        if disk.0.first_line().is_empty() {
+            return None;
+        }
         site.data = format!("/proc/{}/root{}", disk.0.id(), site.data.display()).into();
         Some(disk)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        drop(self.0.stdin.take());
-        _ = self.0.wait();
     }
 }
 

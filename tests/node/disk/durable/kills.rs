@@ -10,8 +10,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 use support::random::Random;
+use support::uring;
+use support::wait::until;
 
-use super::{IOS, PATIENCE, Redis, Site, until};
+use super::{IOS, PATIENCE, Redis, Site};
 
 /// Elements that a writer's list keeps: enough for a structure of several pages.
 const LIST_LENGTH: u64 = 200;
@@ -151,7 +153,7 @@ fn a_queue_has_every_job() {
 
 #[test]
 fn everysec_writes_without_further_requests_and_at_a_stop() {
-    for io in IOS {
+    for io in uring::usable(IOS) {
         let (site, options) = (Site::new(), format!("--durability everysec --cores 1 --io {io}"));
         let mut server = site.start(&options);
         let mut client = Redis::connect(&server);

@@ -14,9 +14,10 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::{Server, command, free_port};
+use support::node::{Node, command};
+use support::ports::free_port;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const IOS: [&str; 3] = ["auto", "epoll", "streams"];
@@ -43,9 +44,9 @@ impl Site {
     }
 
     /// Dropping the server is a `kill -9`.
-    fn start(&self, options: &str) -> Server {
+    fn start(&self, options: &str) -> Node {
         let port = free_port();
-        Server::spawn(self.command(port, options), port)
+        Node::spawn(self.command(port, options), port)
     }
 
     fn switch(&self, name: &str, is_on: bool) {
@@ -67,7 +68,7 @@ impl Drop for Site {
 struct Redis(BufReader<TcpStream>);
 
 impl Redis {
-    fn connect(server: &Server) -> Self {
+    fn connect(server: &Node) -> Self {
         let stream = server.connect().stream;
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.set_write_timeout(Some(PATIENCE)).unwrap();
@@ -116,13 +117,4 @@ impl Redis {
 
 fn unless_closed<T>(result: std::io::Result<T>) -> Option<T> {
     result.inspect_err(|error| assert_ne!(error.kind(), ErrorKind::WouldBlock, "the node is silent")).ok()
-}
-
-#[track_caller]
-fn until(mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < end, "waited in vain");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }

@@ -3,7 +3,9 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
-use crate::disk::folder::{Run, Site, until};
+use support::wait::until;
+
+use crate::disk::folder::{Run, Site};
 
 pub const ORDERED: &str = "--database 2=ordered --ordered_memory 16";
 

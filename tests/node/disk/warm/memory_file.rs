@@ -5,20 +5,23 @@
 use std::path::Path;
 
 use libc::{SIGTERM, SIGUSR1};
+use support::node::Node;
+use support::ports::free_port;
+use support::uring;
+use support::wait::until;
 
-use super::{Site, check_types, fill, fill_types, found, redis, settle, stop, wait_for};
+use super::{Site, check_types, fill, fill_types, found, redis, settle, stop};
 use crate::process::output_of;
-use crate::server::{Server, free_port};
 
-fn cold_reason(server: &Server) -> String {
+fn cold_reason(server: &Node) -> String {
     server.connect().stat("storage", "cold_start")
 }
 
-fn items_count(server: &Server) -> usize {
+fn items_count(server: &Node) -> usize {
     server.connect().stat("", "curr_items").parse().unwrap()
 }
 
-fn cas(server: &Server, request: &str) -> u64 {
+fn cas(server: &Node, request: &str) -> u64 {
     let mut client = server.connect();
     client.send(request);
     client.line().strip_prefix("HD c").unwrap().parse().unwrap()
@@ -32,12 +35,12 @@ fn every_item_comes_back_with_other_cores_memory_and_io() {
         fill(&server, 12, 700_000);
         fill_types(&server);
         let first = cas(&server, "ms first 1 c\r\nv\r\n");
-        for (signal, options) in [
+        for (signal, options) in uring::usable([
             (SIGUSR1, ""),
             (SIGTERM, "-t 3 -m 128"),
             (SIGUSR1, "-t 1 --io streams"),
             (SIGTERM, "-t 4 --database 2=together,keep"),
-        ] {
+        ]) {
             stop(server, signal);
             server = site.start(&format!("-e memory {options}"));
             assert_eq!((found(&server, 200, 100).len(), found(&server, 12, 700_000).len()), (200, 12), "{options}");
@@ -153,7 +156,7 @@ fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     let [first, second] = sites.each_ref().map(start);
     settle([&first, &second]);
     fill(&first, 50, 100);
-    wait_for(|| items_count(&second) == 50);
+    until(|| items_count(&second) == 50);
     stop(second, SIGUSR1);
     redis(&first, "DEL 100:0, SET missed v");
     stop(first, SIGUSR1);
@@ -162,7 +165,7 @@ fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     settle(nodes.each_ref());
     for node in &nodes {
         assert_ne!(node.connect().stat("storage", "recovered_items"), "0");
-        wait_for(|| found(node, 50, 100) == Vec::from_iter(1..50) && redis(node, "GET missed") == "v");
+        until(|| found(node, 50, 100) == Vec::from_iter(1..50) && redis(node, "GET missed") == "v");
     }
 
     // The items of a lone node would bring back keys that the ring has deleted.

@@ -7,12 +7,15 @@ mod takeover;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pbcache::runtime::listener::Listener;
+use support::node::{Client, Node, command, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::wait::until;
 
 use crate::process::output_of;
-use crate::server::{Client, Server, command, free_port};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -40,16 +43,16 @@ impl Site {
         command
     }
 
-    pub fn start(&self, options: &str) -> Server {
+    pub fn start(&self, options: &str) -> Node {
         if !options.contains("--takeover") {
             self.await_port();
         }
-        Server::spawn(self.command(options), self.port)
+        Node::spawn(self.command(options), self.port)
     }
 
     /// The listener of a killed node outlives its process for a moment.
     fn await_port(&self) {
-        wait_for(|| Listener::probe_tcp(([127, 0, 0, 1], self.port).into()).is_ok());
+        until(|| Listener::probe_tcp(([127, 0, 0, 1], self.port).into()).is_ok());
     }
 
     /// Checks that no node starts with these options, and that the last line tells the reason.
@@ -67,31 +70,22 @@ impl Drop for Site {
 }
 
 #[track_caller]
-pub fn stop(mut server: Server, signal: i32) {
+pub fn stop(mut server: Node, signal: i32) {
     server.signal(signal);
     assert_eq!(server.wait(PATIENCE), Some(0));
 }
 
-#[track_caller]
-fn wait_for(mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < PATIENCE, "the condition never held");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// Waits until no node joins the ring, and each of these has its share.
-pub fn settle(nodes: [&Server; 2]) {
+pub fn settle(nodes: [&Node; 2]) {
     for (node, state) in nodes.into_iter().flat_map(|node| [(node, "ready"), (node, "settled")]) {
         let words = ["ring", "wait", state, "120", "--node", &node.address().to_string()];
-        let output = Command::new(env!("CARGO_BIN_EXE_pbcache")).args(words).output().unwrap();
+        let output = Command::new(program()).args(words).run_to_end();
         assert!(output.status.success(), "{output:?}");
     }
 }
 
 /// Sends Redis commands, separated by commas, over a new connection. Returns the values of the last answer, separated by spaces.
-pub fn redis(server: &Server, commands: &str) -> String {
+pub fn redis(server: &Node, commands: &str) -> String {
     let (mut client, mut last) = (server.connect(), String::new());
     for line in commands.split(", ") {
         let words: Vec<_> = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
@@ -116,7 +110,7 @@ fn value(number: usize, bytes: usize) -> String {
 }
 
 /// Stores `count` strings of `bytes` each, a multiple of 10.
-pub fn fill(server: &Server, count: usize, bytes: usize) {
+pub fn fill(server: &Node, count: usize, bytes: usize) {
     let mut client = server.connect();
     for number in 0..count {
         client.ask(format!("set {bytes}:{number} {number} 0 {bytes}\r\n{}\r\n", value(number, bytes)), "STORED\r\n");
@@ -124,7 +118,7 @@ pub fn fill(server: &Server, count: usize, bytes: usize) {
 }
 
 /// The numbers of the strings of `fill` that the node has. Each must be exact.
-pub fn found(server: &Server, count: usize, bytes: usize) -> Vec<usize> {
+pub fn found(server: &Node, count: usize, bytes: usize) -> Vec<usize> {
     let mut client = server.connect();
     let is_there = |&number: &usize| {
         client.send(format!("mg {bytes}:{number} f v\r\n"));
@@ -139,7 +133,7 @@ pub fn found(server: &Server, count: usize, bytes: usize) -> Vec<usize> {
 }
 
 /// Stores a short and a long collection of each type, an expiry, and a key in a swapped database.
-fn fill_types(server: &Server) {
+fn fill_types(server: &Node) {
     for (name, count) in [("short", 3), ("long", 1500)] {
         let pairs = (0..count).map(|number| format!("{number} element-{number}")).collect::<Vec<_>>().join(" ");
         for verb in ["HSET", "RPUSH", "SADD", "ZADD"] {
@@ -150,7 +144,7 @@ fn fill_types(server: &Server) {
 }
 
 #[track_caller]
-fn check_types(server: &Server) {
+fn check_types(server: &Node) {
     for (name, count) in [("short", 3), ("long", 1500)] {
         let last = count - 1;
         for (question, expected) in [

@@ -12,9 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::{PATIENCE, Site, fill, found, settle, stop, wait_for};
+use support::node::{Client, Node};
+use support::ports::free_port;
+use support::uring;
+use support::wait::until;
+
+use super::{PATIENCE, Site, fill, found, settle, stop};
 use crate::process::output_of;
-use crate::server::{Client, Server, free_port};
 
 /// Clients that each increment a counter of their own, over short and long connections.
 struct Load {
@@ -45,7 +49,7 @@ impl Load {
     fn advance(&self) {
         for answers in &self.seen.answers {
             let wanted = answers.load(Relaxed) + 10;
-            wait_for(|| answers.load(Relaxed) >= wanted);
+            until(|| answers.load(Relaxed) >= wanted);
         }
     }
 
@@ -98,7 +102,7 @@ fn relay(options: &str, variants: &[&str]) -> (u64, u64) {
     let options = format!("--takeover socket --admin_port {} {options}", free_port());
     let mut server = site.start(&options);
     let load = Load::start(site.port);
-    for variant in variants.iter().cycle().take(rounds(variants.len())) {
+    for variant in uring::usable(variants).iter().cycle().take(rounds(variants.len())) {
         load.advance();
         let successor = site.start(&format!("{options} {variant}"));
         assert_eq!(std::mem::replace(&mut server, successor).wait(PATIENCE), Some(0));
@@ -138,14 +142,14 @@ fn a_takeover_in_a_ring_refuses_nobody_and_keeps_the_items() {
     let first = sites[1].start(&options);
     settle([&seed, &first]);
     fill(&seed, 50, 10);
-    wait_for(|| first.connect().stat("", "curr_items") == "50");
+    until(|| first.connect().stat("", "curr_items") == "50");
     let load = Load::start(first.port);
     load.advance();
     let second = sites[1].start(&format!("{options} -t 1"));
     assert_eq!(load.finish().0, 0);
     assert!(second.connect().stat("storage", "recovered_items").parse::<u32>().unwrap() >= 50);
     settle([&seed, &second]);
-    wait_for(|| found(&second, 50, 10).len() == 50);
+    until(|| found(&second, 50, 10).len() == 50);
 }
 
 #[test]
@@ -153,7 +157,7 @@ fn a_graceful_stop_under_load_loses_nothing() {
     let site = Site::new();
     let mut server = site.start("-e memory");
     let load = Load::start(site.port);
-    for variant in VARIANTS.iter().cycle().take(rounds(2)) {
+    for variant in uring::usable(VARIANTS).iter().cycle().take(rounds(2)) {
         load.advance();
         stop(server, libc::SIGUSR1);
         server = site.start(&format!("-e memory {variant}"));
@@ -165,7 +169,7 @@ fn a_graceful_stop_under_load_loses_nothing() {
 #[test]
 fn connections_between_two_processes_wait() {
     let site = Site::new();
-    for io in ["pump", "epoll", "streams"] {
+    for io in uring::usable(["pump", "epoll", "streams"]) {
         let mut server = site.start(&format!("--takeover socket --drain_delay 600 --io {io}"));
         let mut successor = UnixStream::connect(site.folder.join("socket")).unwrap();
         successor.write_all(b"t").unwrap();
@@ -179,7 +183,7 @@ fn connections_between_two_processes_wait() {
 
 #[test]
 fn a_successor_that_cannot_start_leaves_the_node_running() {
-    let (site, other) = (Site::new(), Server::start(&["--cores", "1"]));
+    let (site, other) = (Site::new(), Node::start(&["--cores", "1"]));
     let server = site.start("--takeover socket -P pid");
     fill(&server, 5, 10);
     site.refuses(&format!("--takeover socket -P pid --port {}", free_port()), "listens on other addresses");
@@ -209,7 +213,7 @@ fn a_successor_that_cannot_start_leaves_the_node_running() {
 /// Symptom: both nodes ended. Cause: the successor learned the ring's redundancy after it had taken the sockets. Cure: it asks before.
 #[test]
 fn a_successor_whose_ring_has_too_few_copies_for_writes_behind_leaves_the_node_running() {
-    let (site, seed) = (Site::new(), Server::start(&["--cores", "1"]));
+    let (site, seed) = (Site::new(), Node::start(&["--cores", "1"]));
     let source = support::mock_upstream::MockUpstream::start();
     for more in ["", "--data_dir data"] {
         let options = format!("--takeover socket --join {} {more}", seed.address());
@@ -261,7 +265,7 @@ fn a_stopping_node_keeps_its_sockets() {
     let (site, admin_port) = (Site::new(), free_port());
     let server = site.start(&format!("--takeover socket --drain_delay 600 --admin_port {admin_port}"));
     server.signal(libc::SIGTERM);
-    wait_for(|| crate::admin::asking::get(admin_port, "/readyz").status == 503);
+    until(|| crate::admin::asking::get(admin_port, "/readyz").status == 503);
     site.refuses("--takeover socket", "is stopping");
 }
 

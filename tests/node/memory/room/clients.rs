@@ -4,8 +4,9 @@
 
 use std::io::Read;
 
+use support::node::Node;
+
 use super::shards::framed;
-use crate::server::Server;
 
 fn request(words: &[&[u8]]) -> Vec<u8> {
     [format!("*{}\r\n", words.len()).into_bytes(), framed(words)].concat()
@@ -22,7 +23,7 @@ fn packet(opcode: u8, extras: &[u8], key: &[u8], value: &[u8]) -> Vec<u8> {
 /// give. Cure: the engine tells that waiting will not help. Twenty such waits in a row are more than a client of these tests bears.
 #[test]
 fn a_node_that_may_not_evict_refuses_long_values_at_once() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "16", "--disable_evictions"]);
+    let server = Node::start(&["--cores", "2", "--memory_size", "16", "--disable_evictions"]);
     let value = "x".repeat(200_000);
     let mut text = server.connect();
     let stored = (0..100).take_while(|number| {
@@ -49,7 +50,7 @@ fn a_node_that_may_not_evict_refuses_long_values_at_once() {
 /// Symptom: INCR refused a counter for good once `decr` had shortened it. Cause: memcached pads it with spaces. Cure: INCR ignores them.
 #[test]
 fn a_counter_is_shared_by_the_protocols() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let (mut text, mut redis) = (server.connect(), server.connect());
     text.ask("set n 0 0 3\r\n100\r\ndecr n 91\r\n", "STORED\r\n9\r\n");
     redis.ask(request(&[b"INCR", b"n"]), ":10\r\n");
@@ -60,7 +61,7 @@ fn a_counter_is_shared_by_the_protocols() {
 /// Symptom: RESTORE refused the DUMP of a hash above `--max_item_size`. Cause: it was bounded as a string. Cure: the bound of collections.
 #[test]
 fn a_long_dump_is_restored_or_called_too_long() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "64"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "64"]);
     let mut redis = server.connect();
     (0..15).for_each(|field| redis.ask(request(&[b"HSET", b"h", &[field], &vec![field; 100_000]]), ":1\r\n"));
     redis.send(request(&[b"DUMP", b"h"]));
@@ -70,14 +71,14 @@ fn a_long_dump_is_restored_or_called_too_long() {
     let restore = request(&[b"RESTORE", b"again", b"0", &dump, b"REPLACE"]);
     redis.ask(&restore, "+OK\r\n");
     redis.ask(request(&[b"HLEN", b"again"]), ":15\r\n");
-    let strict = Server::start(&["--cores", "1", "--memory_size", "64", "--max_item_size", "64k"]);
+    let strict = Node::start(&["--cores", "1", "--memory_size", "64", "--max_item_size", "64k"]);
     strict.connect().ask(&restore, "-ERR string exceeds maximum allowed size");
 }
 
 /// Symptom: a packed id of database 0 was listed, read and flushed as a key of database 1. Cause and cure: see `counts`.
 #[test]
 fn a_key_that_begins_with_a_zero_byte_stays_in_its_database() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut zero, mut one, mut text, name) = (server.connect(), server.connect(), server.connect(), b"\0\x01ab");
     one.ask([request(&[b"SELECT", b"1"]), request(&[b"SET", b"ab", b"one"])].concat(), "+OK\r\n+OK\r\n");
     server.connect().ask(packet(2, &[0; 8], name, b"1"), [0x81, 2, 0, 0, 0, 0, 0, 0]);
@@ -97,7 +98,7 @@ fn a_key_that_begins_with_a_zero_byte_stays_in_its_database() {
 /// Symptom: within a transaction, COPY called database 20 of 32 out of range. Cause: it knew of 16. Cure: it asks for `--databases`.
 #[test]
 fn copy_knows_how_many_databases_there_are() {
-    let server = Server::start(&["--cores", "2", "--databases", "32"]);
+    let server = Node::start(&["--cores", "2", "--databases", "32"]);
     let mut redis = server.connect();
     for target in b'b'..b'h' {
         for (database, error) in [(b"31", ":0"), (b"32", "out of range")] {

@@ -4,14 +4,16 @@
 
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pbcache::limits::LEAVE_DRAIN_MS_MAX;
+use support::node::{Client, Node, command, program};
+use support::ports::free_port;
+use support::wait::until;
 
 use super::namespace::inside;
 use super::{allowed_calls, allowing, filtered};
 use crate::process::output_of;
-use crate::server::{Client, Server, command, free_port};
 
 /// Symptom: in a container no DNS name resolved, a node with `--data_dir` did not start, and `shutdown` did nothing. Cause: the profile
 /// lacked `sendmmsg`, `mkdir`, `fsync` and `kill`. Cure: it has them.
@@ -25,10 +27,10 @@ fn under_the_profile_nodes_join_by_name_keep_their_table_and_shut_down() {
             node.args(more).arg("--data_dir").arg(namespace.folder.join(port.to_string()));
             filtered(&mut node, allowing(&allowed_calls()));
             // A node that cannot resolve its seed never prints its first line, so that line is not awaited.
-            Server { child: node.stderr(Stdio::null()).spawn().unwrap(), port }
+            Node::launch(node.stderr(Stdio::null()), port)
         };
         let mut nodes = [start(11211, &[]), start(11212, &["--join", "cache.test"])];
-        wait_for("both nodes listen", || nodes.iter().all(|node| std::net::TcpStream::connect(node.address()).is_ok()));
+        until(|| nodes.iter().all(|node| std::net::TcpStream::connect(node.address()).is_ok()));
         for node in nodes.iter_mut().rev() {
             assert!(namespace.folder.join(node.port.to_string()).read_dir().unwrap().next().is_some());
             node.connect().send("shutdown\r\n");
@@ -43,7 +45,7 @@ fn under_the_profile_nodes_join_by_name_keep_their_table_and_shut_down() {
 fn the_default_admin_address_never_prevents_a_start() {
     inside("admin", |namespace| {
         let node = |words: &[&str]| {
-            let mut node = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+            let mut node = Command::new(program());
             node.args(["--cores", "1"]).args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
             node
         };
@@ -52,11 +54,11 @@ fn the_default_admin_address_never_prevents_a_start() {
         let socket = path.to_str().unwrap();
         let (code, _, errors) = output_of(node(&["--unix_socket", socket, "--admin_port", "11280"]));
         assert_eq!(code, Some(2), "a port that was asked for must be had: {errors}");
-        let _server = Server::spawn(node(&["--unix_socket", socket]), 0);
+        let _server = Node::spawn(node(&["--unix_socket", socket]), 0);
         Client { stream: UnixStream::connect(socket).unwrap() }.ask("mn\r\n", "MN\r\n");
         namespace.raise_loopback();
         for option in ["--shard_ports", "--port", "--redis_port"] {
-            let server = Server::spawn(node(&["--ip", "127.0.0.1", option, "11280"]), 11280);
+            let server = Node::spawn(node(&["--ip", "127.0.0.1", option, "11280"]), 11280);
             server.connect().ask("*1\r\n$4\r\nPING\r\n", "+PONG\r\n");
         }
     });
@@ -69,7 +71,7 @@ fn cores_and_memory_are_those_of_the_cgroup() {
     inside("quota", |namespace| {
         namespace.raise_loopback();
         namespace.show_limits(1.5, 300 << 20);
-        let server = Server::start(&[]);
+        let server = Node::start(&[]);
         assert_eq!(server.connect().stat("", "threads"), "1");
         let cpus = |task: std::path::PathBuf| {
             let status = std::fs::read_to_string(task.join("status")).ok()?;
@@ -92,9 +94,9 @@ fn a_node_that_is_joined_has_descriptors_for_its_links() {
     let node = command(port, &["--cores", "2", "--conn_limit", "100"]);
     let mut limited = Command::new("prlimit");
     limited.arg("--nofile=64:1000").arg(node.get_program()).args(node.get_args()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let server = Server::spawn(limited, port);
-    let _joiner = Server::start(&["--cores", "1", "--join", &server.address().to_string()]);
-    wait_for("the soft limit is the hard one", || {
+    let server = Node::spawn(limited, port);
+    let _joiner = Node::start(&["--cores", "1", "--join", &server.address().to_string()]);
+    until(|| {
         let limits = std::fs::read_to_string(format!("/proc/{}/limits", server.pid())).unwrap();
         limits.split_once("Max open files").unwrap().1.split_whitespace().next() == Some("1000")
     });
@@ -114,14 +116,5 @@ fn the_shipped_files_give_a_folder_secrets_and_time_to_stop() {
     for (text, setting) in [(unit, "\nTimeoutStopSec="), (image, "--stop-timeout ")] {
         let seconds: u64 = text.split_once(setting).unwrap().1.split(['s', ' ']).next().unwrap().parse().unwrap();
         assert!(seconds > 5 + LEAVE_DRAIN_MS_MAX / 1000 + 5, "{setting}{seconds}");
-    }
-}
-
-#[track_caller]
-fn wait_for(state: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < end, "never so: {state}");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -5,29 +5,32 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
+use support::node::{Node, program};
+use support::process::RunToEnd;
+use support::uring;
+
 use super::namespace::inside;
 use super::{allowed_calls, allowing, filtered};
 use crate::disk::warm::{Site, fill, found, redis, stop};
 use crate::process::output_of;
-use crate::server::Server;
 
 #[test]
 fn under_the_profile_items_are_kept_and_taken_over() {
-    for keeping in ["-e memory", "--durability always", "--durability everysec --io streams"] {
+    for keeping in uring::usable(["-e memory", "--durability always", "--durability everysec --io streams"]) {
         let site = Site::new();
         let start = |cores| {
             let mut node = site.command(&format!("{keeping} --data_dir data --takeover socket --cores {cores}"));
             filtered(&mut node, allowing(&allowed_calls()));
-            Server::spawn(node, site.port)
+            Node::spawn(node, site.port)
         };
         let first = start(1);
         fill(&first, 5, 10);
         if keeping.starts_with("--durability") {
             redis(&first, "SAVE, SAVE");
-            let mut backup = std::process::Command::new(env!("CARGO_BIN_EXE_pbcache"));
+            let mut backup = std::process::Command::new(program());
             backup.args(["backup", "copy", "--data_dir", "data"]).current_dir(&site.folder);
             filtered(&mut backup, allowing(&allowed_calls()));
-            let output = backup.output().unwrap();
+            let output = backup.run_to_end();
             assert!(output.status.success(), "{output:?}");
         }
         let second = start(2);

@@ -7,12 +7,16 @@ use std::process::Command;
 
 use libc::sock_filter;
 use pbcache::{Node, Ttl};
-use support::redis::{Redis, until};
+use support::node::{Node as NodeProcess, command};
+use support::ports::free_port;
+use support::process::Process;
+use support::redis::Redis;
+use support::uring;
+use support::wait::until;
 
 use super::{EPERM, EQUAL, LOAD, RETURN, filtered, install, step};
 use crate::disk::warm::{Site, fill, found, settle, stop};
 use crate::process::{limited, output_of};
-use crate::server::{Server, command, free_port};
 
 /// Gives `answer` to these calls, and allows all others.
 fn refusing(calls: &[libc::c_long], answer: u32) -> Vec<sock_filter> {
@@ -32,9 +36,9 @@ fn expect_fallback(reason: &str, restrict: impl FnOnce(Command) -> Command) {
     let site = Site::new();
     let mut node = restrict(site.command("--io auto"));
     let log = site.folder.join("log");
-    let mut child = node.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+    let mut child = Process::spawn(node.stderr(std::fs::File::create(&log).unwrap()));
     until(|| std::net::TcpStream::connect(("127.0.0.1", site.port)).is_ok() || child.try_wait().unwrap().is_some());
-    let server = Server { child, port: site.port };
+    let server = NodeProcess::new(child, site.port);
     fill(&server, 20, 10);
     assert_eq!(found(&server, 20, 10).len(), 20);
     let mut client = server.connect();
@@ -48,6 +52,9 @@ fn expect_fallback(reason: &str, restrict: impl FnOnce(Command) -> Command) {
 
 #[test]
 fn each_refusal_of_io_uring_is_one_line_and_the_node_serves() {
+    if uring::is_refused() {
+        return;
+    }
     let answering = |calls: &'static [libc::c_long], errno: i32| {
         move |mut command: Command| {
             filtered(&mut command, refusing(calls, libc::SECCOMP_RET_ERRNO | errno as u32));
@@ -76,18 +83,21 @@ fn with_io_epoll_no_call_of_io_uring_is_made() {
     let site = Site::new();
     let mut node = site.command("--io epoll --data_dir data --durability always");
     filtered(&mut node, refusing(IO_URING, libc::SECCOMP_RET_KILL_PROCESS));
-    let server = Server::spawn(node, site.port);
+    let server = NodeProcess::spawn(node, site.port);
     fill(&server, 20, 10);
     stop(server, libc::SIGTERM);
 }
 
 #[test]
 fn a_durable_ring_of_both_backends_keeps_its_items_through_a_kill_and_a_takeover() {
+    if uring::is_refused() {
+        return;
+    }
     let sites = [Site::new(), Site::new()];
     let options = "--redundancy 2 --data_dir data --durability always --takeover socket";
     let seed = sites[0].start(&format!("{options} --io io_uring"));
     let start =
-        || Server::spawn(as_in_docker(sites[1].command(&format!("{options} --join {}", seed.address()))), sites[1].port);
+        || NodeProcess::spawn(as_in_docker(sites[1].command(&format!("{options} --join {}", seed.address()))), sites[1].port);
     let first = start();
     settle([&seed, &first]);
     // Large values take the backlog, on clients' sockets and on links.

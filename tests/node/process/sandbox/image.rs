@@ -4,6 +4,8 @@
 
 use std::process::Command;
 
+use support::node::program;
+use support::process::RunToEnd;
 use support::skip;
 
 use super::epoll::as_in_docker;
@@ -30,13 +32,8 @@ fn check(part: &'static str) {
     }
     inside(part, move |_| {
         let mut script = as_in_docker(Command::new("python3"));
-        script.args([
-            "-B",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/packaging/image.py"),
-            env!("CARGO_BIN_EXE_pbcache"),
-            part,
-        ]);
-        let output = script.env("CARGO", env!("CARGO")).output().unwrap();
+        script.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/packaging/image.py"), program(), part]);
+        let output = script.env("CARGO", env!("CARGO")).run_to_end();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     });
 }

@@ -1,8 +1,10 @@
 //! `--memory_size` against the memory limit of a container.
 
+use support::node::{Node, command};
+use support::ports::free_port;
+
 use super::namespace::inside;
 use crate::options::manifests::log_of;
-use crate::server::{Server, command, free_port};
 
 #[test]
 fn a_share_is_of_the_containers_limit_or_else_of_the_machine() {
@@ -12,7 +14,7 @@ fn a_share_is_of_the_containers_limit_or_else_of_the_machine() {
         let machine_mb = meminfo.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10;
         for (limit_bytes, share, wanted_mb) in [(400 << 20, "75%", 300), (1 << 62, "10%", machine_mb / 10)] {
             namespace.show_limits(1.0, limit_bytes);
-            let server = Server::start(&["--memory_size", share]);
+            let server = Node::start(&["--memory_size", share]);
             assert_eq!(server.connect().stat("settings", "maxbytes"), (wanted_mb << 20).to_string());
         }
     });

@@ -15,21 +15,24 @@ use std::process::Command;
 use std::time::Duration;
 
 use libc::{c_long, sock_filter, sock_fprog};
+use support::node::{Node, command};
+use support::ports::free_port;
+use support::process::RunToEnd;
+use support::uring;
 
 use crate::admin::asking;
 use crate::process::{check, output_of};
-use crate::server::{Server, command, free_port};
 
 /// The profile for containers lets a node start, serve over each backend, and end.
 #[test]
 fn the_profile_for_containers_is_enough() {
-    for engine in ["pump", "epoll", "streams"] {
+    for engine in uring::usable(["pump", "epoll", "streams"]) {
         let port = free_port();
         let admin_port = free_port();
         let mut node = command(port, &["--cores", "2", "--memory_size", "64", "--io", engine]);
         node.args(["--admin_port", &admin_port.to_string()]);
         filtered(&mut node, allowing(&allowed_calls()));
-        let mut server = Server::spawn(node, port);
+        let mut server = Node::spawn(node, port);
         let mut client = server.connect();
         client.ask("set a 0 0 1\r\nx\r\nget a\r\n", "STORED\r\nVALUE a 0 1\r\nx\r\nEND\r\n");
         assert_eq!(client.stat("settings", "pbcache_io"), engine);
@@ -64,7 +67,7 @@ fn a_shell_runs_commands_under_the_profile() {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", "/bin/echo one; /bin/echo two | cat"]);
     filtered(&mut shell, allowing(&allowed_calls()));
-    let output = shell.output().unwrap();
+    let output = shell.run_to_end();
     assert_eq!(output.stdout, b"one\ntwo\n", "{output:?}");
 }
 

@@ -4,7 +4,8 @@
 
 use std::process::Command;
 
-use crate::server::{Server, command, free_port};
+use support::node::{Node, command};
+use support::ports::free_port;
 
 /// Symptom: stored values turned into zeroes. Cause: the arena handed back units of 4 KiB, and the kernel rounds their length up
 /// to a whole page. Cure: a page goes back only with the last of its units.
@@ -16,7 +17,7 @@ fn memory_goes_back_in_large_pages_and_spares_its_neighbours() {
     let port = free_port();
     let mut node = command(port, &["--cores", "1", "--memory_size", "32", "--disable_evictions"]);
     node.env("LD_PRELOAD", &library);
-    let server = Server::spawn(node, port);
+    let server = Node::spawn(node, port);
     std::fs::remove_file(library).unwrap();
     let mut client = server.connect();
 

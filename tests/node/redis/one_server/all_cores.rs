@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use support::random::Random;
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::wait::until;
 
 use super::in_place::{draw_command, draw_wide_command, statistic};
 use super::{connect, start};

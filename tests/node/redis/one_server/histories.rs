@@ -12,12 +12,12 @@
 
 use std::collections::HashSet;
 
+use support::node::Node;
 use support::random::Random;
 use support::redis::Redis;
 
 use super::{ALWAYS, ALWAYS_ON_FOUR, connect, keys, start, tool};
 use crate::disk::folder::Site;
-use crate::server::Server;
 
 const KEYS_COUNT: usize = 6;
 const QUEUES_COUNT: usize = 3;
@@ -257,7 +257,7 @@ struct Players {
 }
 
 impl Players {
-    fn new(server: &Server, seed: u64) -> Self {
+    fn new(server: &Node, seed: u64) -> Self {
         let (clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| connect(server)), connect(server));
         Self { seed, random: Random(seed), clients, state: read_state(&mut reader), reader }
     }
@@ -303,7 +303,7 @@ fn rounds_count() -> u64 {
     std::env::var("ONE_SERVER_ROUNDS").map_or(600, |count| count.parse().unwrap())
 }
 
-fn judge(server: &Server, seed: u64) {
+fn judge(server: &Node, seed: u64) {
     let mut players = Players::new(server, seed);
     (0..rounds_count()).for_each(|_| drop(players.play()));
 }

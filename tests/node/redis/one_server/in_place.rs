@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use support::random::Random;
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::wait::until;
 
 use super::{connect, start};
 use crate::disk::folder::Site;

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use support::redis::Redis;
+use support::uring;
 
 use super::{connect, start, start_with_shard_ports};
 
@@ -55,7 +56,7 @@ fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
 /// until the pub/sub thread had answered. Cure: only their replies wait.
 #[test]
 fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
-    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams"] {
+    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
         let server = start(options);
         let [mut subscriber, mut publisher] = [(); 2].map(|()| connect(&server));
         let each = |verb: &str| (0..100).map(|number| format!("{verb} {number}")).collect::<Vec<_>>().join("; ");

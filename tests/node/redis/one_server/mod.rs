@@ -10,11 +10,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant, SystemTime};
 
 use pbcache::storage::FileName;
-use support::redis::{Redis, until};
+use support::node::{Client, Node};
+use support::redis::Redis;
+use support::uring;
+use support::wait::until;
 
 use crate::disk::folder::{ALWAYS, Site, array};
 use crate::disk::snapshots::tool;
-use crate::server::{Client, Server};
 
 mod all_cores;
 mod histories;
@@ -25,17 +27,17 @@ mod whole_keyspace;
 
 const ALWAYS_ON_FOUR: &str = "--cores 4 --durability always";
 
-fn start(options: &str) -> Server {
-    Server::start(&options.split(' ').collect::<Vec<_>>())
+fn start(options: &str) -> Node {
+    Node::start(&options.split(' ').collect::<Vec<_>>())
 }
 
 /// A node with two cores, and the address of each.
-fn start_with_shard_ports() -> (Server, [String; 2]) {
+fn start_with_shard_ports() -> (Node, [String; 2]) {
     let base = support::ports::free_ports(2);
     (start(&format!("--cores 2 --shard_ports {base}")), [0, 1].map(|core| format!("127.0.0.1:{}", base + core)))
 }
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -52,7 +54,7 @@ fn keys(count: usize) -> String {
 /// executed as it was parsed. Cure: the keys are staged until the last one is there.
 #[test]
 fn a_command_that_arrives_in_pieces_takes_effect_whole_or_not_at_all() {
-    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams"] {
+    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
         let server = start(options);
         let mut other = connect(&server);
         for (value, is_ended) in [("a", false), ("b", true), (&"c".repeat(20_000)[..], true)] {
@@ -97,7 +99,7 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
 /// Symptom: an `MGET` of more than 256 keys saw half of an `MSET`. Cause: one bound for all nodes. Cure: the bound grows with the memory.
 #[test]
 fn an_mget_of_a_thousand_keys_sees_one_mset() {
-    for options in ["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io streams"] {
+    for options in uring::usable(["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io streams"]) {
         let server = start(options);
         let (mut writer, mut reader) = (connect(&server), connect(&server));
         let value = |round: usize| format!("{round:0100}");
@@ -124,7 +126,7 @@ fn a_command_beyond_what_is_staged_goes_in_parts() {
 }
 
 /// Starts a script that writes `k0`, and reads `k7` once somebody has subscribed to a pattern. Returns its client when it has `k0`.
-fn script_that_holds_a_key(server: &Server) -> Redis {
+fn script_that_holds_a_key(server: &Node) -> Redis {
     let [mut scripting, mut other] = [(); 2].map(|()| connect(server));
     let script =
         "redis.call('set', 'k' .. 0, 's') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('get', 'k' .. 7)";
@@ -187,7 +189,9 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
 #[test]
 fn a_blocked_client_that_has_gone_takes_no_later_element() {
     // With `--io streams`, a core reads the socket only after the first attempt.
-    for (options, is_killed) in [("--cores 4", false), ("--cores 4 --io epoll", false), ("--cores 4 --io streams", true)] {
+    for (options, is_killed) in
+        uring::usable([("--cores 4", false), ("--cores 4 --io epoll", false), ("--cores 4 --io streams", true)])
+    {
         let server = start(options);
         let [mut runner, mut worker, mut producer] = [(); 3].map(|()| connect(&server));
         let id = worker.ask("CLIENT ID");
@@ -582,7 +586,7 @@ fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
 /// Symptom: the answer to `PING` overtook the invalidation of a write that was answered before. Cause: invalidations travel over a thread.
 #[test]
 fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
-    for options in ["--cores 1", "--cores 4", "--cores 4 --io streams"] {
+    for options in uring::usable(["--cores 1", "--cores 4", "--cores 4 --io streams"]) {
         let server = start(options);
         let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
         let id = listener.ask("CLIENT ID");

@@ -6,11 +6,12 @@
 
 use std::io::{Read, Write};
 
+use support::node::Node;
 use support::random::Random;
+use support::uring;
 
 use super::start;
 use crate::disk::folder::{Site, array};
-use crate::server::Server;
 
 /// In a command, `$s`, `$l`, `$z` and `$h` stand for a key of that type, `$a` for one of any type, `$d` for a database and `$v` for a digit.
 const COMMANDS: &str = "\
@@ -46,7 +47,7 @@ fn fill_in(form: &str, random: &mut Random) -> String {
     command
 }
 
-fn answers(server: &Server, commands: &[String]) -> String {
+fn answers(server: &Node, commands: &[String]) -> String {
     let ending = ["DISCARD", "CLIENT REPLY ON", "RESET", "ECHO end"];
     let commands = ["FLUSHALL"].into_iter().chain(commands.iter().map(String::as_str)).chain(ending);
     let (mut client, mut bytes, mut piece) = (server.connect(), Vec::new(), [0; 4096]);
@@ -59,7 +60,7 @@ fn answers(server: &Server, commands: &[String]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn compare(several: &Server, first_seed: u64) {
+fn compare(several: &Node, first_seed: u64) {
     let (one, given) = (start("--cores 1"), std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().unwrap()));
     for seed in given.map_or(first_seed..first_seed + PIPELINES_COUNT, |seed| seed..seed + 1) {
         let commands = pipeline(seed);
@@ -70,7 +71,7 @@ fn compare(several: &Server, first_seed: u64) {
 #[test]
 fn four_cores_answer_a_pipeline_as_one_does() {
     let ways = ["--crossing borrow", "--crossing read", "--crossing hop", "--io streams"];
-    for (index, way) in ways.into_iter().enumerate() {
+    for (index, way) in uring::usable(ways).into_iter().enumerate() {
         compare(&start(&format!("--cores 4 {way}")), index as u64 * PIPELINES_COUNT);
     }
 }

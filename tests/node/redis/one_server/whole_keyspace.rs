@@ -6,7 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use support::redis::{Redis, until};
+use support::redis::Redis;
+use support::wait::until;
 
 use super::{connect, mset, start, start_with_shard_ports};
 

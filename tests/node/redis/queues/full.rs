@@ -2,15 +2,14 @@
 //!
 //! Lives here: the stories of a full node. Not here: how room is made (`room`).
 
+use support::node::Node;
 use support::redis::Redis;
-
-use crate::server::Server;
 
 /// The ways in which a node may refuse writes to database 1.
 const REFUSING: [&[&str]; 3] = [&["--database", "1=keep"], &["--database", "1=together,keep"], &["--disable_evictions"]];
 
-fn start(options: &[&str]) -> (Server, Redis) {
-    let server = Server::start(&[&["--cores", "2", "--memory_size", "16"], options].concat());
+fn start(options: &[&str]) -> (Node, Redis) {
+    let server = Node::start(&[&["--cores", "2", "--memory_size", "16"], options].concat());
     let mut client = Redis::connect(&server.address().to_string());
     assert_eq!(client.ask("SELECT 1"), "OK");
     (server, client)

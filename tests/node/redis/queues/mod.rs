@@ -2,18 +2,19 @@
 //!
 //! Lives here: waiting clients and watched keys. Not here: rings (`cluster/waiting`), the commands' answers (`transcripts`).
 
-use support::redis::{Redis, until};
+use support::node::Node;
+use support::redis::Redis;
 use support::stories::queues;
-
-use crate::server::Server;
+use support::uring;
+use support::wait::until;
 
 mod full;
 
 /// Tells a story to a node of two cores, with each kind of I/O.
 fn with_each_io(options: &[&str], story: impl Fn(&str)) {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         println!("--io {io}");
-        let server = Server::start(&[&["--cores", "2", "--io", io], options].concat());
+        let server = Node::start(&[&["--cores", "2", "--io", io], options].concat());
         story(&server.address().to_string());
     }
 }
@@ -99,7 +100,7 @@ fn a_stream_of_pushes_starves_nobody() {
 /// only, and wrote others while they were lent. Cure: it waits for all its keys.
 #[test]
 fn a_transaction_waits_for_all_its_lent_keys() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let [mut producer, mut mover] = [(); 2].map(|()| Redis::connect(&server.address().to_string()));
     mover.send(&(0..1000).map(|round| format!("LMOVE {{q}}jobs done{} LEFT LEFT", round % 8)).collect::<Vec<_>>().join("; "));
     (0..1000).for_each(|_| _ = producer.ask("MULTI; INCR {q}count; RPUSH {q}jobs a b; EXEC"));
@@ -110,7 +111,7 @@ fn a_transaction_waits_for_all_its_lent_keys() {
 /// Symptom: watched keys took memory without end. Cause: no bound. Cure: `WATCH` is refused beyond one, and so is the transaction behind it.
 #[test]
 fn watched_keys_are_bounded() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let mut client = Redis::connect(&server.address().to_string());
     let watch = |round| (0..30).fold("WATCH".to_string(), |words, key| words + &format!(" {round}:{key:02000}"));
     let taken = (0..200).take_while(|round| client.ask(&watch(*round)) == "OK").count();
@@ -124,7 +125,7 @@ fn watched_keys_are_bounded() {
 /// never shrank. Cure: a long buffer is freed with the command.
 #[test]
 fn a_look_at_a_long_string_leaves_no_memory_behind() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "64m"]);
+    let server = Node::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "64m"]);
     server.connect().ask(format!("set long 0 0 {}\r\n{}\r\n", 40 << 20, "v".repeat(40 << 20)), "STORED\r\n");
     let before = server.resident_bytes();
     assert_eq!(Redis::connect(&server.address().to_string()).ask("TYPE long"), "string");

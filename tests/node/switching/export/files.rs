@@ -5,15 +5,15 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use support::redis::until;
+use support::node::{Node, program};
 use support::redis_data::{self, Data};
 use support::redis_server::{Folder, RedisServer, Release};
+use support::wait::until;
 
 use super::{Run, client, fill, fill_large, node, ring, write};
-use crate::server::Server;
 use crate::switching::logging_node;
 
-fn export(node: &Server, folder: &Folder, options: &str) -> Run {
+fn export(node: &Node, folder: &Folder, options: &str) -> Run {
     Run::of(&format!("export {}/dump.rdb --node {} {options}", folder.path().display(), node.address()))
 }
 
@@ -144,8 +144,7 @@ fn a_file_is_replaced_only_on_request_and_only_by_a_whole_one() {
     export(&node, &folder, "").expect(1, &["exists already", "--replace"]);
     let line = format!("trap '' XFSZ; ulimit -f 100; exec \"$0\" export dump.rdb --replace --node {}", node.address());
     let mut limited = Command::new("bash");
-    Run::of_command(limited.args(["-c", &line, env!("CARGO_BIN_EXE_pbcache")]).current_dir(folder.path()))
-        .expect(1, &["make room"]);
+    Run::of_command(limited.args(["-c", &line, program()]).current_dir(folder.path())).expect(1, &["make room"]);
     assert_eq!((std::fs::read_to_string(&path).unwrap(), names(&folder)), ("precious".into(), vec!["dump.rdb".into()]));
     Run::of(&format!("export {} --replace --node {}", folder.path().display(), node.address())).expect(1, &["no regular file"]);
     export(&node, &folder, "--replace").expect(0, &["1 key "]);

@@ -4,23 +4,24 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
+use support::node::{Client, Node};
 use support::original::original;
-use support::redis::until;
+use support::ports::free_port;
 use support::redis_server::Folder;
+use support::wait::until;
 
 use super::{Run, client, node, ring, secret_file};
-use crate::server::{Client, Server, free_port};
 use crate::tls::Authority;
 
-fn memcached(options: &str) -> Option<Server> {
+fn memcached(options: &str) -> Option<Node> {
     let (mut command, port) = (Command::new(&original()?.program), free_port());
     command.args(format!("-l 127.0.0.1 -p {port} -U 0 -t 1 -u root {options}").split_whitespace());
-    let server = Server { child: command.stdin(Stdio::null()).spawn().unwrap(), port };
+    let server = Node::launch(command.stdin(Stdio::null()), port);
     until(|| TcpStream::connect(server.address()).is_ok());
     Some(server)
 }
 
-fn import(sources: &[&Server], node: &Server, options: &str) -> Run {
+fn import(sources: &[&Node], node: &Node, options: &str) -> Run {
     let urls: String = sources.iter().map(|source| format!(" memcached://{}", source.address())).collect();
     Run::of(&format!("import {urls} --node {} {options}", node.address()))
 }

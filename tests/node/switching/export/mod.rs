@@ -9,10 +9,11 @@ mod rings;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use support::redis::{Redis, Value, until};
+use support::node::{self, Node};
+use support::process::RunToEnd;
+use support::redis::{Redis, Value};
 use support::redis_server::Folder;
-
-use crate::server::Server;
+use support::ring::on_localhost;
 
 /// The end of a run of the program.
 #[derive(Debug)]
@@ -24,11 +25,11 @@ struct Run {
 
 impl Run {
     fn of(line: &str) -> Self {
-        Self::of_command(Command::new(env!("CARGO_BIN_EXE_pbcache")).args(line.split_whitespace()))
+        Self::of_command(Command::new(node::program()).args(line.split_whitespace()))
     }
 
     fn of_command(command: &mut Command) -> Self {
-        let output = command.output().unwrap();
+        let output = command.run_to_end();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         Self { code: output.status.code().unwrap_or(-1), text }
     }
@@ -39,18 +40,13 @@ impl Run {
     }
 }
 
-fn node(options: &str) -> Server {
-    Server::start(&format!("--cores 1 {options}").split_whitespace().collect::<Vec<_>>())
+fn node(options: &str) -> Node {
+    Node::start(&format!("--cores 1 {options}").split_whitespace().collect::<Vec<_>>())
 }
 
 /// A settled ring. The tools fail if a node counts as away, which it must not merely because the machine is busy.
-fn ring(count: usize, options: &str) -> Vec<Server> {
-    let options = &format!("--failure_timeout 2000 {options}");
-    let mut nodes = vec![node(options)];
-    for _ in 1..count {
-        nodes.push(node(&format!("{options} --join {}", nodes[0].address())));
-    }
-    until(|| nodes.iter().all(|node| node.connect().stat("ring", "nodes") == count.to_string()));
+fn ring(count: usize, options: &str) -> Vec<Node> {
+    let nodes = on_localhost(count, &format!("--cores 1 --failure_timeout 2000 {options}"));
     Run::of(&format!("ring wait settled --node {}", nodes[0].address())).expect(0, &[]);
     nodes
 }
@@ -63,7 +59,7 @@ fn secret_file(folder: &Folder, name: &str, text: &str) -> String {
     path.display().to_string()
 }
 
-fn client(node: &Server) -> Redis {
+fn client(node: &Node) -> Redis {
     Redis::connect(&node.address().to_string())
 }
 

@@ -1,12 +1,12 @@
 //! `pbcache ring copy`, with the keys of Redis clients. `cluster/settling` has the items of memcached clients.
 
+use support::node::Node;
 use support::redis_data;
 use support::redis_server::Folder;
 
 use super::{Run, client, fill, fill_large, node, ring, secret_file, write};
-use crate::server::Server;
 
-fn copy(source: &Server, target: &Server, options: &str) -> Run {
+fn copy(source: &Node, target: &Node, options: &str) -> Run {
     Run::of(&format!("ring copy {} --node {} {options}", source.address(), target.address()))
 }
 

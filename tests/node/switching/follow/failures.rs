@@ -2,6 +2,8 @@
 //!
 //! Lives here: failures of the source, the node and the links. Not here: clusters (`sources`).
 
+use support::node::Node;
+use support::process::Process;
 use support::redis::Redis;
 use support::redis_server::{RedisServer, Release};
 use support::signals;
@@ -9,7 +11,6 @@ use support::signals;
 use super::follower::{Tool, client, node, ring};
 use super::proxy::Proxy;
 use super::{assert_same, url};
-use crate::server::Server;
 
 #[test]
 fn a_node_with_keys_is_refused_and_keeps_them() {
@@ -31,9 +32,9 @@ fn a_source_that_comes_back_empty_does_not_empty_the_node() {
     drop(source);
     let mut again = std::process::Command::new(Release::Redis7.program().unwrap());
     let mut again =
-        again.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--logfile", "/dev/null"]).spawn().unwrap();
+        Process::spawn(again.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--logfile", "/dev/null"]));
     let ending = tool.end();
-    let _ = (again.kill(), again.wait());
+    again.kill();
     ending.expect(1, "may have other data than before");
     assert_eq!(client(&node).ask("GET k; PEXPIRETIME k"), "v; 2500000000000");
 }
@@ -95,7 +96,7 @@ fn a_broken_link_to_the_node_starts_the_import_again() {
 fn a_full_node_ends_the_import() {
     for options in [&[][..], &["--disable_evictions"]] {
         let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
-        let node = Server::start(&[&["--cores", "1", "--memory_size", "16"], options].concat());
+        let node = Node::start(&[&["--cores", "1", "--memory_size", "16"], options].concat());
         let tool = Tool::follow(&url(&source.address()), &node);
         source.connect().ask("EVAL for\ti=1,300\tdo\tredis.call('setrange',i,100000,'x')end 0");
         tool.end().expect(1, "--memory_size");

@@ -3,17 +3,19 @@
 //! Lives here: starting, asking and ending them. Not here: the laws (`mod`).
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use support::redis::{Redis, until};
-
-use crate::server::Server;
+use support::node::{Node, program};
+use support::process::Process;
+use support::redis::Redis;
+use support::ring::on_localhost;
+use support::wait::within;
 
 pub struct Tool {
-    pub child: Child,
+    pub child: Process,
     /// Standard output and standard error.
     said: Arc<Mutex<String>>,
     reader: Option<JoinHandle<()>>,
@@ -26,11 +28,11 @@ pub struct Ending {
 
 impl Tool {
     /// Starts `pbcache import` with these words and the node's address.
-    pub fn start(words: &str, node: &Server) -> Self {
+    pub fn start(words: &str, node: &Node) -> Self {
         let (output, input) = std::io::pipe().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut command = Command::new(program());
         command.arg("import").args(words.split_whitespace()).args(["--node", &node.address().to_string()]);
-        let child = command.stdin(Stdio::piped()).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
+        let child = Process::spawn(command.stdin(Stdio::piped()).stdout(input.try_clone().unwrap()).stderr(input));
         let said = Arc::new(Mutex::new(String::new()));
         let text = said.clone();
         let reader = std::thread::spawn(move || {
@@ -41,7 +43,7 @@ impl Tool {
 
     /// Starts to follow, and waits until the snapshot is stored.
     #[track_caller]
-    pub fn follow(words: &str, node: &Server) -> Self {
+    pub fn follow(words: &str, node: &Node) -> Self {
         let mut tool = Self::start(&format!("{words} --follow"), node);
         tool.await_text("type `switch`");
         tool
@@ -56,15 +58,13 @@ impl Tool {
     /// Waits for a condition, and fails with the tool's output if the tool ends first.
     #[track_caller]
     pub fn await_that(&mut self, mut is_so: impl FnMut() -> bool) {
-        let end = Instant::now() + PATIENCE;
-        loop {
+        let mut holds = false;
+        within(PATIENCE, || {
             let has_ended = self.reader.as_ref().is_none_or(JoinHandle::is_finished);
-            if is_so() {
-                return;
-            }
-            assert!(!has_ended && Instant::now() < end, "waited in vain; the tool said:\n{}", self.said.lock().unwrap());
-            std::thread::sleep(Duration::from_millis(2));
-        }
+            holds = is_so();
+            holds || has_ended
+        });
+        assert!(holds, "waited in vain; the tool said:\n{}", self.said.lock().unwrap());
     }
 
     pub fn ask_for_switch(&mut self) {
@@ -84,20 +84,9 @@ impl Tool {
     /// Waits until the tool ends by itself.
     #[track_caller]
     pub fn end(mut self) -> Ending {
-        let end = Instant::now() + PATIENCE;
-        while !self.has_ended() {
-            assert!(Instant::now() < end, "the tool does not end; it said:\n{}", self.said.lock().unwrap());
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        assert!(within(PATIENCE, || self.has_ended()), "the tool does not end; it said:\n{}", self.said.lock().unwrap());
         self.reader.take().unwrap().join().unwrap();
         Ending { code: self.child.wait().unwrap().code(), said: self.said.lock().unwrap().clone() }
-    }
-}
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -115,22 +104,16 @@ impl Ending {
     }
 }
 
-pub fn node(cores: &str) -> Server {
-    Server::start(&["--cores", cores])
+pub fn node(cores: &str) -> Node {
+    Node::start(&["--cores", cores])
 }
 
 /// Three nodes that all own keys.
-pub fn ring() -> [Server; 3] {
-    let first = node("1");
-    let seed = first.address().to_string();
-    let [second, third] = [(); 2].map(|()| Server::start(&["--cores", "1", "--join", &seed]));
-    for server in [&first, &second, &third] {
-        until(|| server.connect().stat("ring", "nodes") == "3" && server.connect().stat("handoff wait 1", "settled") == "yes");
-    }
-    [first, second, third]
+pub fn ring() -> [Node; 3] {
+    on_localhost(3, "--cores 1").try_into().unwrap()
 }
 
-pub fn client(node: &Server) -> Redis {
+pub fn client(node: &Node) -> Redis {
     Redis::connect(&node.address().to_string())
 }
 

@@ -12,15 +12,16 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use support::node::Node;
 use support::random::Random;
-use support::redis::{Redis, Value, until};
+use support::redis::{Redis, Value};
 use support::redis_data::{self, Data};
 use support::redis_server::{Folder, RedisServer, Release};
+use support::wait::until;
 
 use self::follower::{Tool, client, node, ring};
 use self::load::Load;
 use self::proxy::Proxy;
-use crate::server::Server;
 use crate::switching::logging_node;
 
 #[test]
@@ -158,7 +159,7 @@ fn commands_between_databases_follow_the_map_and_no_message_is_published() {
 }
 
 /// The load runs before the snapshot, during it, and behind a link that is held up and cut. Returns the source, if it is installed.
-fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) -> Option<RedisServer> {
+fn follow_a_random_load(release: Release, node: &Node, rare: &[&str]) -> Option<RedisServer> {
     let source = RedisServer::start(release, &["--repl-backlog-size", "64mb"])?;
     let (proxy, mut writer, mut load) = (Proxy::start(&source.address()), source.connect(), Load(Random(seed())));
     load.run(&mut writer, 1000, &[]);
@@ -199,7 +200,7 @@ fn has_paused_writer(source: &RedisServer) -> bool {
 }
 
 #[track_caller]
-fn assert_same(source: &RedisServer, node: &Server) {
+fn assert_same(source: &RedisServer, node: &Node) {
     let mut reader: Redis = source.connect();
     reader.ask("CLIENT UNPAUSE");
     let mut expected = redis_data::read(&mut reader);

@@ -4,9 +4,9 @@
 
 use support::ports::free_port;
 use support::random::Random;
-use support::redis::until;
 use support::redis_data::{self, Data};
 use support::redis_server::{Folder, RedisServer, Release};
+use support::wait::until;
 
 use super::follower::{Tool, client, node};
 use super::load::{Load, SHORT_MS};

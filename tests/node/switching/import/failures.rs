@@ -1,5 +1,6 @@
 //! Damaged files, and targets that are full or go away.
 
+use support::process::Process;
 use support::random::Random;
 
 use super::*;
@@ -64,7 +65,7 @@ fn a_full_node_fails_the_import() {
 
 /// Imports a pipe, and lets something happen when the tool has begun to write.
 fn interrupted(mut nodes: Nodes, event: impl FnOnce(&mut Nodes)) -> Outcome {
-    let (bytes, mut child) = (strings(20), tool(&format!("--node {} -", nodes.address())).spawn().unwrap());
+    let (bytes, mut child) = (strings(20), Process::spawn(&mut tool(&format!("--node {} -", nodes.address()))));
     let (mut pipe, (most, rest)) = (child.stdin.take().unwrap(), bytes.split_at(bytes.len() - 9));
     pipe.write_all(most).unwrap();
     until(|| nodes.connect().ask("EXISTS k00000") == "1");
@@ -80,7 +81,7 @@ fn a_node_that_goes_away_fails_the_import() {
     interrupted(Nodes::start(2, "--cores 1"), |nodes| drop(nodes.0.pop())).fails_with("again");
     let restart = |nodes: &mut Nodes| {
         let (port, first) = (nodes.0.pop().unwrap().port, nodes.address());
-        nodes.0.push(Server::spawn(crate::server::command(port, &["--cores", "1", "--join", &first]), port));
+        nodes.0.push(Node::spawn(support::node::command(port, &["--cores", "1", "--join", &first]), port));
     };
     interrupted(Nodes::start(2, "--cores 1"), restart).fails_with("again");
 }

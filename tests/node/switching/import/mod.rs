@@ -11,27 +11,21 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use support::redis::{Redis, Value, until};
+use support::node::{Node, program};
+use support::process::Process;
+use support::redis::{Redis, Value};
 use support::redis_data::{self, Data};
 use support::redis_server::{Folder, RedisServer, Release};
-
-use crate::server::Server;
+use support::ring::on_localhost;
+use support::wait::until;
 
 /// One node, or a ring.
-struct Nodes(Vec<Server>);
+struct Nodes(Vec<Node>);
 
 impl Nodes {
     fn start(count: usize, options: &str) -> Self {
-        let start = |more: &str| Server::start(&format!("{options} {more}").split_whitespace().collect::<Vec<_>>());
-        let mut nodes = Self(vec![start(if count > 1 { "--redundancy 2" } else { "" })]);
-        for _ in 1..count {
-            nodes.0.push(start(&format!("--join {}", nodes.address())));
-        }
-        for node in nodes.0.iter().filter(|_| count > 1) {
-            let mut client = node.connect();
-            until(|| client.stat("ring", "nodes") == count.to_string() && client.stat("handoff wait 1", "settled") == "yes");
-        }
-        nodes
+        let redundancy = if count > 1 { "--redundancy 2" } else { "" };
+        Self(on_localhost(count, &format!("{options} {redundancy}")))
     }
 
     fn address(&self) -> String {
@@ -82,21 +76,21 @@ impl Outcome {
 /// The tool, which the system ends if it takes more than 64 MB.
 fn tool(options: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -d 62500 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_pbcache"), "import"]);
+    command.args(["-c", "ulimit -d 62500 && exec \"$@\"", "sh", program(), "import"]);
     command.args(options.split_whitespace()).env_remove("PBCACHE_PASSWORD");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
 fn run(command: &mut Command, input: &[u8]) -> Outcome {
-    let mut child = command.spawn().unwrap();
+    let mut child = Process::spawn(command);
     // The tool may end before its input does.
     _ = child.stdin.take().unwrap().write_all(input);
     outcome(child)
 }
 
-fn outcome(child: std::process::Child) -> Outcome {
-    let output = child.wait_with_output().unwrap();
+fn outcome(mut child: Process) -> Outcome {
+    let output = child.output();
     let is_progress = |line: &&str| ["checking", "importing", "deleting", "setting"].iter().any(|verb| line.starts_with(verb));
     let error =
         String::from_utf8(output.stderr).unwrap().lines().filter(|line| !is_progress(line)).collect::<Vec<_>>().join("\n");

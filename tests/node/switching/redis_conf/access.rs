@@ -4,14 +4,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
 use socket2::{Domain, Socket, Type};
+use support::node::{Client, Node, program};
+use support::ports::free_port;
+use support::process::RunToEnd;
 
 use super::Site;
 use crate::process::output_of;
-use crate::server::{Client, Server, free_port};
 use crate::tls::Authority;
 
 /// The first line for a client that Redis 7.0 does not count as local, although it is on loopback.
-fn ask_as_stranger(server: &Server, request: &str) -> String {
+fn ask_as_stranger(server: &Node, request: &str) -> String {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
     socket.connect(&server.address().into()).unwrap();
@@ -42,7 +44,7 @@ fn a_joiner_names_protected_mode() {
     let site = Site::new();
     let server = site.start("--save ''");
     let (port, seed) = (free_port(), server.address().to_string());
-    let mut joiner = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut joiner = Command::new(program());
     joiner.args([
         "--cores",
         "1",
@@ -57,7 +59,7 @@ fn a_joiner_names_protected_mode() {
         "--join",
         &seed,
     ]);
-    let errors = String::from_utf8(joiner.output().unwrap().stderr).unwrap();
+    let errors = String::from_utf8(joiner.run_to_end().stderr).unwrap();
     assert!(errors.contains("--join: the server there is in protected mode"), "{errors}");
 }
 
@@ -78,7 +80,7 @@ fn a_password_guards_all_protocols_and_a_browser_reaches_nothing() {
 
 /// The complaint of `pbcache ring status`, which calls as a node does.
 fn ring_status(port: u16) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    let mut command = Command::new(program());
     command.args(["ring", "status", "--node", &format!("127.0.0.1:{port}")]).stdout(Stdio::piped()).stderr(Stdio::piped());
     output_of(command).2
 }
@@ -106,13 +108,13 @@ fn tls_port_alone_serves_nobody_without_tls() {
     let lines = "bind 127.0.0.1\nsave ''\nport 0\ntls-cert-file @node.pem\ntls-key-file @node.key\ncores = 1";
     let start = |more: &str| {
         site.write("redis.conf", &authority.expand(&format!("{lines}\ntls-port {}\n{more}", site.port)));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        let mut command = Command::new(program());
         command.arg(site.path("redis.conf")).current_dir(site.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     };
     assert!(output_of(start("")).2.contains("give --tls_ca"), "Redis asks clients for certificates by default");
     assert!(output_of(start("tls-auth-clients no\njoin = 127.0.0.1:1")).2.contains("--cluster_secret_file"));
-    let server = Server::spawn(start("tls-ca-cert-file @ca.pem"), site.port);
+    let server = Node::spawn(start("tls-ca-cert-file @ca.pem"), site.port);
     let mut plain = server.connect();
     plain.send("PING\r\n");
     assert!(!plain.read_to_end().starts_with(b"+PONG"));

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use support::node::Node;
+use support::ports::free_port;
+
 use super::Site;
 
 /// Symptom: a node started empty beside a dump.rdb, without a word. Cure: the first start is refused, and later ones warn.
@@ -38,8 +41,8 @@ fn a_start_with_our_own_options_warns() {
     site.write("data/dump.rdb", "REDIS0011");
     let mut command = site.command("--data_dir data");
     command.stderr(std::fs::File::create(site.path("log")).unwrap());
-    let _server = crate::server::Server { child: command.spawn().unwrap(), port: site.port };
-    support::redis::until(|| site.read("log").contains("run `pbcache import data/dump.rdb --node"));
+    let _server = Node::launch(&mut command, site.port);
+    support::wait::until(|| site.read("log").contains("run `pbcache import data/dump.rdb --node"));
 }
 
 #[test]
@@ -59,7 +62,7 @@ fn persistence_is_that_of_the_directives() {
 
 #[test]
 fn two_nodes_in_one_directory_keep_their_own_items() {
-    let (first, port) = (Site::new(), crate::server::free_port());
+    let (first, port) = (Site::new(), free_port());
     let lines =
         ["--appendonly yes --appendfsync always".into(), format!("--appendonly yes --appendfsync always --port {port}")];
     let connect = |port| support::redis::Redis::connect(&format!("127.0.0.1:{port}"));

@@ -1,9 +1,11 @@
 //! Redis' limits hold with Redis' defaults, and each limit has its own error.
 
-use support::redis::{Redis, Value, until};
+use support::node::Node;
+use support::redis::{Redis, Value};
+use support::uring;
+use support::wait::until;
 
 use super::Site;
-use crate::server::Server;
 
 /// Longer than the requests that a core otherwise holds.
 const LONG_BYTES: usize = 9 << 20;
@@ -175,11 +177,11 @@ fn a_queue_that_transactions_made_too_long_survives_a_rolling_restart() {
 #[test]
 fn a_client_too_many_is_told_in_its_protocol() {
     let (of_redis, of_memcached) = ("-ERR max number of clients reached", "ERROR Too many open connections");
-    for (line, usual, other, request) in [
+    for (line, usual, other, request) in uring::usable([
         ("--conn_limit 1", of_memcached, of_redis, "*1\r\n$4\r\nPING\r\n"),
         ("--conn_limit 1 --io streams", of_memcached, of_redis, "PING\r\n"),
         ("--maxclients 1 --save ''", of_redis, of_memcached, "version\r\n"),
-    ] {
+    ]) {
         let site = Site::new();
         let server = site.start(line);
         let mut only = site.connect();
@@ -197,6 +199,6 @@ fn a_client_too_many_is_told_in_its_protocol() {
 #[test]
 fn too_few_descriptors_lower_maxclients() {
     let site = Site::new();
-    let _server = Server::spawn(crate::process::limited(site.command("--save ''"), libc::RLIMIT_NOFILE, 1000), site.port);
+    let _server = Node::spawn(crate::process::limited(site.command("--save ''"), libc::RLIMIT_NOFILE, 1000), site.port);
     assert_eq!(site.connect().ask("CONFIG GET maxclients"), "maxclients 936");
 }

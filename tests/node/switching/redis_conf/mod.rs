@@ -10,11 +10,12 @@ mod reading;
 use std::path::PathBuf;
 use std::process::Command;
 
+use support::node::{Node, command};
+use support::ports::free_port;
 use support::redis::Redis;
 use support::redis_server::Folder;
 
 use crate::process::output_of;
-use crate::server::{Server, command, free_port};
 
 /// A working directory and a port on loopback, for one node after the other.
 struct Site {
@@ -44,8 +45,8 @@ impl Site {
         command
     }
 
-    fn start(&self, line: &str) -> Server {
-        Server::spawn(self.command(line), self.port)
+    fn start(&self, line: &str) -> Node {
+        Node::spawn(self.command(line), self.port)
     }
 
     /// The sentence of a start that fails.

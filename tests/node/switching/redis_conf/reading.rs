@@ -1,11 +1,13 @@
 //! Which input chooses Redis' defaults, and what its directives mean.
 
 use pbcache::node::options::{Config, Options, Refusal};
-use support::redis::{Value, until};
+use support::node::Node;
+use support::process::Process;
+use support::redis::Value;
 use support::redis_server::{RedisServer, Release};
+use support::wait::until;
 
 use super::Site;
-use crate::server::Server;
 
 /// The options of a command line in which FILE has this text. Nothing is started.
 fn parse(line: &str, text: &str) -> Result<Options, String> {
@@ -65,7 +67,7 @@ fn flags_override_the_file_and_our_own_options_override_both() {
     let site = Site::new();
     let mut command = site.command("--maxmemory 32mb --maxmemory-policy allkeys-lru --save ''");
     command.env("PBCACHE_MEMORY_SIZE", "16");
-    let _server = Server::spawn(command, site.port);
+    let _server = Node::spawn(command, site.port);
     let answer = site.connect().ask("CONFIG GET maxmemory; CONFIG GET maxmemory-policy");
     assert_eq!(answer, "maxmemory 16777216; maxmemory-policy allkeys-lru");
 }
@@ -145,8 +147,8 @@ fn the_files_of_the_real_servers_start_a_node_with_one_warning() {
         // A new port: the kernel frees that of a killed node a moment later.
         let site = Site::new();
         site.write("redis.conf", &format!("bind 127.0.0.1\nport {}\nlogfile real.log\n", site.port));
-        let child = std::process::Command::new(program).arg("./redis.conf").current_dir(site.folder.path()).spawn().unwrap();
-        let real = Server { child, port: site.port };
+        let child = Process::spawn(std::process::Command::new(program).arg("./redis.conf").current_dir(site.folder.path()));
+        let real = Node::new(child, site.port);
         until(|| std::net::TcpStream::connect(real.address()).is_ok());
         let orders = "CONFIG SET slowlog-max-len 7 requirepass pä\"ss; AUTH pä\"ss; ACL SETUSER ada on >pw ~a:* +@read (~b:* +set); CONFIG REWRITE";
         assert_eq!(site.connect().ask(orders), "OK; OK; OK; OK");

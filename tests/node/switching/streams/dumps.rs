@@ -2,13 +2,13 @@
 //!
 //! Lives here: every type and encoding in both directions, refusals, and our own older payloads. Not here: damaged dumps (`core`).
 
+use support::node::Node;
 use support::redis::{Redis, Value};
 use support::redis_data;
 use support::redis_server::{RedisServer, Release};
 use support::stories::newer_streams::{KEYS, call, state};
 
 use super::{connect, load};
-use crate::server::Server;
 
 /// Writes each type in each encoding.
 fn fill(client: &mut Redis) {
@@ -44,7 +44,7 @@ fn copy_all(source: &mut Redis, target: &mut Redis) {
 /// Symptom: `RESTORE` and `MIGRATE` took no value of Redis 8.8. Cause: its version was unknown. Cure: only the form counts.
 #[test]
 fn every_encoding_goes_into_a_node_and_back() {
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     for redis in Release::ALL.into_iter().filter_map(|release| RedisServer::start(release, &[])) {
         let (mut source, mut node) = (redis.connect(), connect(&server));
         fill(&mut source);
@@ -66,7 +66,7 @@ fn every_encoding_goes_into_a_node_and_back() {
 #[test]
 fn released_entries_and_receipts_go_into_a_node_and_back() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
-    let server = Server::start(&["--cores", "2"]);
+    let server = Node::start(&["--cores", "2"]);
     let (mut source, mut node) = (redis.connect(), connect(&server));
     load(&mut source, 4, 600);
     let (id, expected) = (source.ask("XADD s0 IDMPAUTO p * a b c d"), state(&mut source));
@@ -92,7 +92,7 @@ fn sealed(body: &[u8], version: u16) -> Vec<u8> {
 
 #[test]
 fn a_refusal_names_form_and_version() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut node = connect(&server);
     let mut restore = |dump: &[u8]| format!("{:?}", node.value(&[b"RESTORE", b"k", b"0", dump, b"REPLACE"]));
     for version in [1, 13, 17, 79, 81, u16::MAX] {
@@ -119,7 +119,7 @@ fn a_refusal_names_form_and_version() {
 
 #[test]
 fn our_older_payloads_are_read_and_written() {
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let mut node = connect(&server);
     for line in include_str!("../../../data/formats/dumps-1.txt").lines().filter(|line| !line.starts_with('#')) {
         let [digits, commands, replies] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };

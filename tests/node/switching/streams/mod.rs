@@ -4,14 +4,15 @@
 
 mod dumps;
 
-use support::redis::{Redis, Value, until};
+use support::node::Node;
+use support::redis::{Redis, Value};
 use support::redis_server::{RedisServer, Release};
 use support::stories::newer_streams::{self, Commands, KEYS, call, state};
+use support::wait::until;
 
 use crate::disk::folder::Site;
-use crate::server::Server;
 
-fn connect(server: &Server) -> Redis {
+fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
@@ -34,7 +35,7 @@ fn load(client: &mut Redis, seed: u64, count: usize) {
 fn random_commands_are_answered_as_by_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     for (number, (cores, database)) in (0..).zip([("1", 0), ("3", 0), ("2", 2)]) {
-        let server = Server::start(&["--cores", cores, "--database", "2=ordered"]);
+        let server = Node::start(&["--cores", cores, "--database", "2=ordered"]);
         let mut node = connect(&server);
         node.ask(&format!("SELECT {database}"));
         seeds().for_each(|seed| newer_streams::compare(&mut redis.connect(), &mut node, 3 * seed + number, 900));
@@ -45,7 +46,7 @@ fn random_commands_are_answered_as_by_redis() {
 fn random_commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     newer_streams::keep_in_one_node(&mut redis.connect());
-    let server = Server::start(&["--cores", "1"]);
+    let server = Node::start(&["--cores", "1"]);
     let [expected, found] = [redis.address(), server.address().to_string()].map(|address| {
         let [mut client, mut listener] = [(); 2].map(|()| Redis::connect(&address));
         client.ask("CONFIG SET notify-keyspace-events Kt$");
@@ -61,7 +62,7 @@ fn random_commands_have_the_events_of_redis() {
 #[test]
 fn consumers_wait_for_released_and_idle_entries() {
     for (cores, database) in [("1", 0), ("3", 0), ("2", 2)] {
-        let server = Server::start(&["--cores", cores, "--database", "2=ordered"]);
+        let server = Node::start(&["--cores", cores, "--database", "2=ordered"]);
         let node = server.address().to_string();
         newer_streams::claimers_wait(&node, &node, database);
     }
@@ -93,7 +94,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
 fn a_node_takes_every_command_of_an_append_only_file() {
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
     let Some(redis) = RedisServer::start(Release::Redis8, &options) else { return };
-    let (server, mut source) = (Server::start(&["--cores", "2"]), redis.connect());
+    let (server, mut source) = (Node::start(&["--cores", "2"]), redis.connect());
     newer_streams::keep_in_one_node(&mut source);
     load(&mut source, 3, 700);
     source

@@ -5,9 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use support::node::Node;
+use support::ports::free_port;
+use support::wait::until;
+
 use super::{Cache, PATIENT, behind, command, refusal};
-use crate::disk::folder::{PATIENCE, Site, until};
-use crate::server::{Server, free_port};
+use crate::disk::folder::{PATIENCE, Site};
 
 const MARK: &str = ".pbcache-folder";
 
@@ -182,11 +185,11 @@ fn a_ring_notices_members_with_a_folder_of_their_own() {
     };
     let start = |folder: &Path, options: &str| {
         let port = free_port();
-        Cache::of(Server::spawn(node(port, folder, options), port))
+        Cache::of(Node::spawn(node(port, folder, options), port))
     };
     let first = start(&shared.data, "--node_id first");
     let join = format!("--join {}", first.server.address());
-    let mut refused = Server { child: node(free_port(), &empty.data, &join).spawn().unwrap(), port: 0 };
+    let mut refused = Node::launch(&mut node(free_port(), &empty.data, &join), 0);
     assert_ne!(refused.wait(PATIENCE), Some(0));
     let said = std::io::read_to_string(refused.child.stderr.take().unwrap()).unwrap();
     assert!(said.contains("the ring's members write to another; mount their folder there"), "{said}");

@@ -8,28 +8,31 @@ mod real;
 mod s3;
 mod web;
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::process::Command;
 use std::thread::JoinHandle;
 
 use support::mock_upstream::{Call, MockUpstream};
+use support::node::{self, Client, Node, program};
+use support::ports::free_port;
+use support::process::{Process, RunToEnd};
+use support::wait::until;
 
 use crate::admin::{self, asking};
-use crate::disk::folder::{PATIENCE, array, until};
-use crate::server::{self, Client, Server, free_port};
+use crate::disk::folder::{PATIENCE, array};
 
 /// The longest waits, for tests that are not about time.
 const PATIENT: &str = "/timeout_ms=4000/call_ms=600000";
 
 /// A node of one core and its client.
 struct Cache {
-    server: Server,
+    server: Node,
     client: Client,
 }
 
 /// A node that takes no proxy and no setting of S3 from the machine.
 fn command(port: u16, options: &str) -> Command {
-    let mut command = server::command(port, &["--cores", "1", "--disable_tuning_hint"]);
+    let mut command = node::command(port, &["--cores", "1", "--disable_tuning_hint"]);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_") || name.to_lowercase().ends_with("_proxy")) {
         command.env_remove(name);
     }
@@ -41,7 +44,7 @@ fn command(port: u16, options: &str) -> Command {
 #[track_caller]
 fn refusal(options: &str) -> String {
     let mut command = command(free_port(), options);
-    let mut server = Server { child: command.spawn().unwrap(), port: 0 };
+    let mut server = Node::launch(&mut command, 0);
     assert_ne!(server.wait(PATIENCE), Some(0));
     let sentence = std::io::read_to_string(server.child.stderr.take().unwrap()).unwrap();
     assert_eq!(sentence.lines().count(), 1, "{sentence}");
@@ -72,10 +75,10 @@ impl Cache {
         let port = free_port();
         let mut command = command(port, options);
         command.envs(environment.iter().copied());
-        Self::of(Server::spawn(command, port))
+        Self::of(Node::spawn(command, port))
     }
 
-    fn of(server: Server) -> Self {
+    fn of(server: Node) -> Self {
         let client = server.connect();
         client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Self { server, client }
@@ -84,15 +87,15 @@ impl Cache {
     /// A node whose log the test reads, once the node has stopped.
     fn start_logged(options: &str) -> (Self, JoinHandle<String>) {
         let port = free_port();
-        let mut child = command(port, options).spawn().unwrap();
+        let mut child = Process::spawn(&mut command(port, options));
         let mut errors = child.stderr.take().unwrap();
         let log = std::thread::spawn(move || {
             let mut log = Vec::new();
             errors.read_to_end(&mut log).unwrap();
             String::from_utf8_lossy(&log).into_owned()
         });
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
-        (Self::of(Server { child, port }), log)
+        child.first_line();
+        (Self::of(Node::new(child, port)), log)
     }
 
     /// The flags and the value, as `FLAGS VALUE`.
@@ -124,8 +127,8 @@ impl Cache {
 
     /// The line of `ring status` that names members with other upstreams.
     fn differing(&self) -> Option<String> {
-        let mut status = Command::new(env!("CARGO_BIN_EXE_pbcache"));
-        let text = status.args(["ring", "status", "--node", &self.server.address().to_string()]).output().unwrap().stdout;
+        let mut status = Command::new(program());
+        let text = status.args(["ring", "status", "--node", &self.server.address().to_string()]).run_to_end().stdout;
         String::from_utf8_lossy(&text).lines().find(|line| line.starts_with("the upstreams of ")).map(String::from)
     }
 

@@ -4,34 +4,26 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+
+use support::ports::free_port;
+use support::process::Process;
+use support::wait::until;
 
 use super::{Cache, PATIENT};
-use crate::disk::folder::{Site, until};
-use crate::server::free_port;
+use crate::disk::folder::Site;
 
-/// A server that is killed with its test.
-struct Running(Child);
-
-impl Running {
-    fn start(program: &str, site: &Site, arguments: &str, port: u16) -> Self {
-        let mut command = Command::new(std::env::var(program.to_uppercase()).unwrap_or_else(|_| program.into()));
-        command.args(arguments.split_whitespace()).current_dir(&site.root).stdout(Stdio::null());
-        let child = command.stderr(fs::File::create(site.root.join("server.log")).unwrap()).spawn();
-        let mut running = Self(child.unwrap_or_else(|error| panic!("{program} cannot be started ({error}); install it")));
-        until(|| {
-            assert!(running.0.try_wait().unwrap().is_none(), "{}", fs::read_to_string(site.root.join("server.log")).unwrap());
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
-        running
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        _ = self.0.kill();
-        _ = self.0.wait();
-    }
+/// Starts a server, and waits until it listens.
+fn start_server(program: &str, site: &Site, arguments: &str, port: u16) -> Process {
+    let mut command = Command::new(std::env::var(program.to_uppercase()).unwrap_or_else(|_| program.into()));
+    command.args(arguments.split_whitespace()).current_dir(&site.root).stdout(Stdio::null());
+    let child = command.stderr(fs::File::create(site.root.join("server.log")).unwrap()).spawn();
+    let mut running = Process::from(child.unwrap_or_else(|error| panic!("{program} cannot be started ({error}); install it")));
+    until(|| {
+        assert!(running.is_running(), "{}", fs::read_to_string(site.root.join("server.log")).unwrap());
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
+    running
 }
 
 /// A write is refused, or its value comes back from the server under its own key, whatever was written or deleted beside it.
@@ -76,7 +68,7 @@ fn nginx_keeps_what_the_node_acknowledges() {
                            if (-f $document_root/closed) {{ return 403; }} }} }}"
     );
     fs::write(site.root.join("nginx.conf"), configuration).unwrap();
-    let _nginx = Running::start("nginx", &site, &format!("-p {} -c nginx.conf -e stderr", site.root.display()), port);
+    let _nginx = start_server("nginx", &site, &format!("-p {} -c nginx.conf -e stderr", site.root.display()), port);
     let rule = |start: &str| format!("{start}{PATIENT}/stores=values=http://127.0.0.1:{port}/{{rest}}");
     let mut cache = Cache::start(&super::behind(&site, &[rule("k:/write=through"), rule("b:/write=behind")].join(",")));
     check_odd_keys(&cache);
@@ -113,7 +105,7 @@ fn seaweedfs_keeps_what_the_node_acknowledges() {
         "-logtostderr server -ip=127.0.0.1 -ip.bind=127.0.0.1 -dir=data -master.telemetry=false -master.volumeSizeLimitMB=16 \
          -volume.max=32 -s3 -s3.config=s3.json -s3.port={port} -s3.port.iceberg=0 -s3.localSocket=s3.sock -filer.localSocket=filer.sock{ports}"
     );
-    let _weed = Running::start("weed", &site, &arguments, port);
+    let _weed = start_server("weed", &site, &arguments, port);
     let options =
         format!("--upstream k:{PATIENT}/write=through=s3://shop/{{rest}}?endpoint=http://127.0.0.1:{port}&checksum=yes");
     let start = |secret| Cache::start_in(&options, &[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", secret)]);

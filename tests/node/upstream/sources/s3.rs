@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use support::mock_upstream::{Call, MockUpstream};
+use support::wait::until;
 
 use ring::{digest, hmac};
 
 use super::{Cache, PATIENT, answer, echo, refusal};
-use crate::disk::folder::{Site, until};
+use crate::disk::folder::Site;
 
 const ENVIRONMENT: &[(&str, &str)] = &[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hush")];
 

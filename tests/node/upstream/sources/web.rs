@@ -10,10 +10,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use support::mock_upstream::MockUpstream;
+use support::node::Node;
+use support::ports::free_port;
+use support::wait::until;
 
 use super::{Cache, PATIENT, answer, behind, command, echo, refusal};
-use crate::disk::folder::{PATIENCE, Site, array, until};
-use crate::server::{Server, free_port};
+use crate::disk::folder::{PATIENCE, Site, array};
 use crate::tls::Authority;
 
 /// A node with one upstream for each of these prefixes, so that the failures of one do not count for another.
@@ -281,7 +283,7 @@ fn a_node_that_is_its_own_upstream_does_not_go_round() {
     let port = free_port();
     // Each round would ask for a longer key.
     let options = format!("--upstream k{PATIENT}=http://127.0.0.1:{port}/k{{key}}");
-    let mut cache = Cache::of(Server::spawn(command(port, &options), port));
+    let mut cache = Cache::of(Node::spawn(command(port, &options), port));
     assert_eq!(cache.get("k"), None);
     assert_eq!([cache.figure("k", "calls"), cache.figure("k", "running")], ["1", "0"]);
 }

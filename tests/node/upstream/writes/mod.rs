@@ -8,11 +8,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use support::mock_upstream::MockUpstream;
+use support::ports::{free_port, is_free};
+use support::uring;
+use support::wait::until;
 
 use crate::admin::api::{expect_as_described, json};
 use crate::admin::asking::{ask, get};
-use crate::disk::folder::{ALWAYS, Run, Site, array, until};
-use crate::server::free_port;
+use crate::disk::folder::{ALWAYS, Run, Site, array};
 
 fn options(source: &MockUpstream, mode: &str) -> String {
     format!("--upstream {}", source.option(&format!("u:/timeout_ms=4000/write={mode}")))
@@ -117,7 +119,7 @@ fn every_way(run: &mut Run, source: &MockUpstream, is_behind: bool) {
 
 #[test]
 fn every_write_through_is_in_the_source_when_it_is_answered() {
-    for io in ["auto", "streams"] {
+    for io in uring::usable(["auto", "streams"]) {
         let (site, source) = (Site::new(), MockUpstream::start());
         let mut run = site.start(&format!("{} --io {io}", options(&source, "through")));
         every_way(&mut run, &source, false);
@@ -246,7 +248,7 @@ fn a_refused_write_is_kept_over_a_crash_until_an_order_sends_or_drops_it() {
     assert!(run.say("FLUSHALL").starts_with("-UPSTREAM lacks writes"));
     run.say("BGREWRITEAOF");
     drop(run);
-    until(|| std::net::TcpListener::bind(("127.0.0.1", admin)).is_ok());
+    until(|| is_free(([127, 0, 0, 1], admin)));
     let mut run = site.start(&options);
     until(|| figure(&run, "kept") == 3);
     assert_eq!(bad.map(|key| run.say(&format!("GET {key}"))), ["1", "2", "3"]);

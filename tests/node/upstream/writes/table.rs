@@ -12,10 +12,12 @@ use std::time::SystemTime;
 
 use pbcache::upstream::{Accepts, Change, Failure, Loaded, OwnedChange, Upstream, Written, from_async, from_async_with_writes};
 use pbcache::{Builder, Doors, Error, Node, Ttl};
+use support::node::Client;
+use support::ports::free_port;
+use support::wait::until;
 
 use super::{order, token_file};
-use crate::disk::folder::{PATIENCE, Site, array, until};
-use crate::server::{Client, free_port};
+use crate::disk::folder::{PATIENCE, Site, array};
 
 #[derive(Clone, Debug, PartialEq)]
 struct Row {
