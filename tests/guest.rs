@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pbcache::{Builder, Node, Pending, Reply, Ttl};
+use support::uring;
 use support::wait::until_ok;
 use support::watchdog;
 
@@ -36,8 +37,10 @@ fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
         until_equal(&threads, self::threads);
         clients.iter().for_each(|client| assert!(client.get("key").wait().is_err()));
         drop(clients);
-        // glommio 0.9 never closes one descriptor of each executor.
-        descriptors.extend(["anon_inode:[eventfd]"; CORES_COUNT].map(String::from));
+        // glommio 0.9 never closes one descriptor of each executor. Cores on epoll have no such executor.
+        if !uring::is_refused() {
+            descriptors.extend(["anon_inode:[eventfd]"; CORES_COUNT].map(String::from));
+        }
         descriptors.sort();
         until_equal(&descriptors, self::descriptors);
         until_equal(&true, || largest_mapping_bytes() < MEMORY_MB << 19);

@@ -307,8 +307,7 @@ fn a_node_that_is_away_and_one_that_is_back_are_logged() {
             "0",
         ])
         .args(&options);
-    // The fallback to epoll would be one more line.
-    command.args(uring::is_refused().then_some("--io=epoll"));
+    command.envs(uring::environment());
     let mut node = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
     let (said, log) = (lines_of(node.stdout.take().unwrap()), lines_of(node.stderr.take().unwrap()));
     assert!(said.recv_timeout(LINE_WAIT).unwrap().contains("listens"));

@@ -13,6 +13,7 @@ use pbcache::node::ring::secret;
 use pbcache::node::{Ending, Node};
 use support::node::{Node as NodeProcess, program};
 use support::ring::{Client, PORT, Ring, addresses, operate};
+use support::uring;
 
 use super::WAIT;
 
@@ -30,7 +31,12 @@ fn listening(command: &mut Command) -> NodeProcess {
 fn command(address: &str, options: &[&str]) -> Command {
     let mut command = Command::new(program());
     command.args(["--ip", address, "--port", &PORT.to_string(), "--cores", "1", "--memory_size", "64"]).args(options);
-    command.env_remove("RUST_LOG").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .envs(uring::environment())
+        .env_remove("RUST_LOG")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     command
 }
 

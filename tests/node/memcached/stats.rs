@@ -392,6 +392,7 @@ fn settings_keep_their_former_names() {
     for io in ["auto", "epoll"] {
         let server = Node::start(&["--cores", "1", "--io", io]);
         let names = ["pbcache_engine", "pbcache_io", "pbcache_redudancy", "pbcache_redundancy"];
-        assert_eq!(names.map(|name| server.connect().stat("settings", name)), [io, io, "1", "1"]);
+        let shown = if uring::is_refused() { "epoll" } else { io };
+        assert_eq!(names.map(|name| server.connect().stat("settings", name)), [shown, shown, "1", "1"]);
     }
 }

@@ -47,7 +47,7 @@ fn count(lines: &[String], parts: &[&str]) -> usize {
 /// Symptom: the log told neither of a start nor of a stop. Cause: INFO needed `-v`. Cure: events are shown by default.
 #[test]
 fn start_and_stop_are_one_line_each() {
-    if uring::is_refused() {
+    if uring::skip_if_refused() {
         return;
     }
     for (signal, reason) in

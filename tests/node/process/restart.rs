@@ -129,7 +129,7 @@ fn fifty_restarts_on_one_port_reset_nobody() {
 
 #[test]
 fn restarts_with_stock_streams_reset_nobody() {
-    if uring::is_refused() {
+    if uring::skip_if_refused() {
         return;
     }
     restart(10, &["--cores", "2", "--conn_limit", "500", "--io", "streams"]);

@@ -18,6 +18,7 @@ use std::time::Duration;
 pub use self::client::Client;
 use crate::ports::free_port;
 use crate::process::Process;
+use crate::uring;
 use crate::wait::{TIMEOUT, until};
 
 /// A running node, which is killed with this value.
@@ -45,7 +46,7 @@ pub fn command(port: u16, options: &[&str]) -> Command {
     let mut command = Command::new(program());
     // Nodes of several tests run at once, and one of them would have the admin port.
     command.args(["--ip", "127.0.0.1", "--port", &port.to_string(), "--admin_port", "0"]).args(options);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.envs(uring::environment()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 

@@ -13,6 +13,7 @@ pub use self::client::{Client, value_of};
 use crate::node::{Node, program};
 pub use crate::ports::addresses;
 use crate::process::RunToEnd;
+use crate::uring;
 use crate::wait::{until, until_ok, within};
 
 /// Every node listens here, each on an address of its own.
@@ -38,7 +39,7 @@ pub fn command(address: &str, options: &[String]) -> Command {
     let folder = options.iter().find_map(|option| option.strip_prefix("--data_dir="));
     command.envs(folder.map(|folder| ("PBCACHE_DISK_SWITCHES", format!("{folder}.switches"))));
     command.args(["--ip", address, "--port", &PORT.to_string(), "--memory_size", "64", "--handoff_rate", "0"]).args(options);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.envs(uring::environment()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 

@@ -52,7 +52,7 @@ fn expect_fallback(reason: &str, restrict: impl FnOnce(Command) -> Command) {
 
 #[test]
 fn each_refusal_of_io_uring_is_one_line_and_the_node_serves() {
-    if uring::is_refused() {
+    if uring::skip_if_refused() {
         return;
     }
     let answering = |calls: &'static [libc::c_long], errno: i32| {
@@ -90,7 +90,7 @@ fn with_io_epoll_no_call_of_io_uring_is_made() {
 
 #[test]
 fn a_durable_ring_of_both_backends_keeps_its_items_through_a_kill_and_a_takeover() {
-    if uring::is_refused() {
+    if uring::skip_if_refused() {
         return;
     }
     let sites = [Site::new(), Site::new()];
