@@ -4,9 +4,10 @@
 
 use std::process::Command;
 
-use support::node::{self, Node};
-use support::ports::free_port;
+use support::node::Node;
+use support::process::RunToEnd;
 use support::redis::Redis;
+use support::ring::Ring;
 use support::skip;
 use support::wait::until;
 
@@ -29,8 +30,7 @@ fn compare_groups(server: &Node, protocol: &str, groups: &[&str]) {
                 &server.address().to_string(),
             ])
             .args(["--only", group, "--runs", "1", "--length", "600", "--protocol", protocol])
-            .output()
-            .unwrap();
+            .run_to_end();
         assert!(output.status.success(), "{group}: {}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     }
 }
@@ -56,10 +56,7 @@ fn cold_values_answer_as_redis_does() {
 
 #[test]
 fn a_ring_answers_as_redis_does() {
-    let ports = [free_port(), free_port()];
-    let ring: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
-    let ring: Vec<&str> = ring.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
-    let [member, _other] = ports.map(|port| Node::spawn(node::command(port, &ring), port));
-    until(|| Redis::connect(&member.address().to_string()).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");
-    compare(&member, "2");
+    let ring = Ring::start(2, &["--cores", "1", "--redundancy", "2", "--admin_port", "0"]);
+    until(|| Redis::connect(&ring.id(0)).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");
+    compare(&ring.node(0), "2");
 }

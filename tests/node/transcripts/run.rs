@@ -6,12 +6,13 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use support::node::Node;
 use support::original::{self, Version, original};
 use support::skip;
 use support::transcript::format::{self, Action, Line, Match, Names, Options, Transcript};
 
 use super::memory::{Cut, Memory};
-use super::tcp::{Server, Tcp};
+use super::tcp::{self, Tcp};
 
 /// Whoever answers.
 pub trait Peer {
@@ -57,7 +58,7 @@ pub fn against_memcached(folder: &str) {
     let Some(original) = original() else { return };
     let version = original::show(original.version);
     let other = |options: &Options| !format::holds((options.since, options.before), Some(original.version));
-    let mut servers = Servers::new(|options: &Options| Server::memcached(original, options));
+    let mut servers = Servers::new(|options: &Options| tcp::start_memcached(original, options));
     servers.original = Some(original.version);
     let (mut files, mut exchanges) = (0, 0);
     run_all(
@@ -85,7 +86,7 @@ pub fn against_redis(folder: &str) {
     if !Command::new("redis-server").arg("--version").output().is_ok_and(|answer| answer.status.success()) {
         return skip::because("redis-server is not installed: expectations are not checked against it");
     }
-    let mut servers = Servers::new(|_: &Options| Server::redis());
+    let mut servers = Servers::new(|_: &Options| tcp::start_redis());
     servers.emptied_by = (b"FLUSHALL\r\n", b"+OK\r\n");
     run_all(
         folder,
@@ -97,7 +98,7 @@ pub fn against_redis(folder: &str) {
 /// Transcripts of `folder` against a node: the plain ones, or those that ask for options and the control plane. Those that move
 /// the clock are among the latter, in builds with `debugtime`.
 pub fn against_node(folder: &str, plain: bool, arguments: &[&str]) {
-    let mut servers = Servers::new(|options: &Options| Server::node(options, arguments));
+    let mut servers = Servers::new(|options: &Options| tcp::start_node(options, arguments));
     run_all(
         folder,
         |options| {
@@ -110,7 +111,7 @@ pub fn against_node(folder: &str, plain: bool, arguments: &[&str]) {
 
 /// Every transcript of `folder` without options, against a node that spills all values to flash before each command.
 pub fn against_cold_node(folder: &str, cores: &str) {
-    let mut servers = Servers::new(|_: &Options| Server::cold_node(cores));
+    let mut servers = Servers::new(|_: &Options| tcp::start_cold_node(cores));
     run_all(
         folder,
         |options| !options.memory_only && options.plain() && !options.clock,
@@ -133,10 +134,10 @@ struct Servers<F> {
     original: Option<Version>,
     /// What removes all items, and its answer.
     emptied_by: (&'static [u8], &'static [u8]),
-    running: HashMap<Options, Server>,
+    running: HashMap<Options, Node>,
 }
 
-impl<F: Fn(&Options) -> Server> Servers<F> {
+impl<F: Fn(&Options) -> Node> Servers<F> {
     fn new(start: F) -> Self {
         Self { start, original: None, emptied_by: (b"flush_all\r\n", b"OK\r\n"), running: HashMap::new() }
     }
@@ -165,16 +166,16 @@ impl<F: Fn(&Options) -> Server> Servers<F> {
             empty(server, self.emptied_by)?;
         }
         if options.clock {
-            server.debug_time("p");
+            tcp::debug_time(server.address(), "p");
         }
-        run(transcript, &mut Tcp::new(server), self.original)
+        run(transcript, &mut Tcp::new(server.address()), self.original)
     }
 }
 
 /// Removes all items, and with them a flush that an earlier transcript planned. An immediate flush is exact in 1.6: it goes by
 /// the order of CAS, not by seconds.
-fn empty(server: &Server, (order, answer): (&[u8], &[u8])) -> Result<(), String> {
-    let mut peer = Tcp::new(server);
+fn empty(server: &Node, (order, answer): (&[u8], &[u8])) -> Result<(), String> {
+    let mut peer = Tcp::new(server.address());
     let mut received = Vec::new();
     peer.connect("flush")?;
     peer.send(order)?;
