@@ -23,6 +23,7 @@ mod ordered;
 mod process;
 mod records;
 mod redis;
+mod setups;
 mod switching;
 mod tls;
 mod tools;

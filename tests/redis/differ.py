@@ -15,6 +15,7 @@ Lives here: connections, comparison, shrinking. Not here: which commands there a
 
 import argparse
 import importlib
+import itertools
 import pathlib
 import random
 import socket
@@ -187,10 +188,17 @@ class Listener:
 class Pair:
     """Both servers, and what is done to both."""
 
-    def __init__(self, ours, redis, protocol, listens=False, database=0):
-        self.ours, self.redis = Server(ours, protocol, database), Server(redis, protocol, database)
+    def __init__(self, ours, redis, protocol, listens=False, database=0, flushes=True):
+        nodes = ours.split(",")
+        self.nodes = itertools.cycle([Server(node, protocol, database) for node in nodes])
+        self.redis, self.flushes = Server(redis, protocol, database), flushes
+        self.next_node()
+        self.listeners = [Listener(address) for address in (nodes[0], redis)] if listens else []
+
+    def next_node(self):
+        """Sends the following commands to the next node of ours."""
+        self.ours = next(self.nodes)
         self.servers = (self.ours, self.redis)
-        self.listeners = [Listener(address) for address in (ours, redis)] if listens else []
 
     def both(self, words):
         for server in self.servers:
@@ -199,12 +207,13 @@ class Pair:
 
     def run(self, commands):
         """The first difference, as a text with the place of its command; None if there is none."""
-        for server in self.servers:
+        for server in self.servers if self.flushes else [self.redis]:
             server.ask([b"FLUSHALL"])
         for listener in self.listeners:
             listener.take()
         at = 0
         while at < len(commands):
+            self.next_node()
             end = at
             while end < len(commands) and commands[end].how in HOW and end < at + BATCH:
                 end += 1
@@ -236,7 +245,9 @@ class Pair:
     def compare(how, ours, redis):
         if how(ours) == how(redis):
             return None
-        return f"ours:  {str(ours)[:2000]}\nredis: {str(redis)[:2000]}"
+        are_times = how is near and all(isinstance(answer, int) and answer > 0 for answer in (ours, redis))
+        note = "the times differ\n" if are_times else ""
+        return f"{note}ours:  {str(ours)[:2000]}\nredis: {str(redis)[:2000]}"
 
     def sample(self, command):
         """Random members: as many, and of those that there are; `command.whole` asks for these."""
@@ -410,7 +421,8 @@ def groups_for(only, address):
 
 def options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--ours", required=True, metavar="HOST:PORT", help="the server that is tested")
+    parser.add_argument("--ours", required=True, metavar="HOST:PORT", help="the server that is tested, or nodes of a ring with commas between them")
+    parser.add_argument("--no-flush", action="store_true", help="ours keeps its other keys; for one run, which is not shrunk")
     parser.add_argument("--redis", metavar="HOST:PORT", help="a redis-server that runs; started if not given")
     parser.add_argument("--program", default="redis-server", help="the redis-server or valkey-server that is started (redis-server)")
     parser.add_argument("--only", metavar="GROUPS", help=f"some of {','.join(GROUPS)}")
@@ -422,7 +434,10 @@ def options():
     parser.add_argument("--database", type=int, default=0, help="which one the commands are for (0)")
     parser.add_argument("--events", action="store_true", help="compare what is told of the keys, too")
     parser.add_argument("--commands", default="", metavar="NAMES", help="only these commands, beside those that write")
-    return parser.parse_args()
+    wanted = parser.parse_args()
+    if wanted.no_flush and wanted.runs != 1:
+        parser.error("--no-flush needs --runs 1, because a run leaves its keys")
+    return wanted
 
 
 def main():
@@ -434,7 +449,7 @@ def main():
     def run(commands):
         nonlocal pair
         try:
-            pair = pair or Pair(wanted.ours, address, wanted.protocol, wanted.events, wanted.database)
+            pair = pair or Pair(wanted.ours, address, wanted.protocol, wanted.events, wanted.database, not wanted.no_flush)
             return pair.run(commands)
         except OSError as error:  # a server that has gone, or is silent
             pair = None
@@ -449,6 +464,8 @@ def main():
             if names:
                 commands = [one for one in commands if one.words[0].upper() in names or one.is_filling]
             found = run(commands)
+            if found and wanted.no_flush:
+                sys.exit(f"seed {seed}: command {found[0]} differs: {typed(commands[found[0]].words)[:500]}\n{found[1]}")
             if found:
                 print(f"seed {seed}: command {found[0]} of {len(commands)} differs; shrinking ..", flush=True)
                 commands = shrink(run, commands[: found[0] + 1])

@@ -10,6 +10,7 @@
 pub mod bare;
 pub mod bare_ring;
 pub mod counting;
+pub mod deployment;
 pub mod linearizable;
 pub mod lookaside;
 pub mod mock_upstream;
@@ -34,3 +35,5 @@ pub mod transcript;
 pub mod uring;
 pub mod wait;
 pub mod watchdog;
+
+pub use setups;

@@ -2,6 +2,8 @@
 //!
 //! Lives here: the nodes. Not here: the commands and their comparison (`tests/redis/`).
 
+mod setups;
+
 use std::process::Command;
 
 use support::node::Node;
@@ -22,17 +24,17 @@ fn compare_groups(server: &Node, protocol: &str, groups: &[&str]) {
         return skip::because("redis-server is not installed");
     }
     for group in groups {
-        let output = Command::new("python3")
-            .args([
-                "-B",
-                concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/differ.py"),
-                "--ours",
-                &server.address().to_string(),
-            ])
-            .args(["--only", group, "--runs", "1", "--length", "600", "--protocol", protocol])
-            .run_to_end();
-        assert!(output.status.success(), "{group}: {}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+        let result = differ(&format!("--ours {} --only {group} --protocol {protocol}", server.address()));
+        result.unwrap_or_else(|failure| panic!("{group}: {failure}"));
     }
+}
+
+/// Compares one stream of commands. The error is the script's output.
+fn differ(options: &str) -> Result<(), String> {
+    let mut command = Command::new("python3");
+    command.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/differ.py"), "--runs", "1", "--length", "600"]);
+    let output = command.args(options.split(' ')).run_to_end();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into()) }
 }
 
 #[test]

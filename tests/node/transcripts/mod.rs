@@ -55,6 +55,7 @@
 
 mod memory;
 mod run;
+mod setups;
 mod tcp;
 
 use std::panic::AssertUnwindSafe;

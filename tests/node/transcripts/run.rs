@@ -144,7 +144,6 @@ impl<F: Fn(&Options) -> Node> Servers<F> {
 
     /// Runs a transcript. What goes by seconds of the clock is only right within one: a failure counts unless one began meanwhile.
     fn run(&mut self, transcript: &Transcript) -> Result<usize, String> {
-        let second = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         for _ in 0..TRIES_MAX {
             let before = second();
             let result = self.run_once(transcript);
@@ -176,27 +175,15 @@ impl<F: Fn(&Options) -> Node> Servers<F> {
 /// the order of CAS, not by seconds.
 fn empty(server: &Node, (order, answer): (&[u8], &[u8])) -> Result<(), String> {
     let mut peer = Tcp::new(server.address());
-    let mut received = Vec::new();
     peer.connect("flush")?;
-    peer.send(order)?;
-    while received != answer {
-        if peer.receive(&mut received) != Arrival::Bytes {
-            return Err(format!("emptied between transcripts: {}", format::show(&received)));
-        }
-    }
-    Ok(())
+    peer.ask(order, answer)
 }
 
 fn run_all(folder: &str, mut wanted: impl FnMut(&Options) -> bool, mut run: impl FnMut(&Transcript) -> Result<usize, String>) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/transcripts").join(folder);
-    let mut paths = Vec::new();
-    collect(&root, &mut paths);
-    assert!(!paths.is_empty(), "{} has no transcripts", root.display());
-    paths.sort();
     let filter = std::env::var("TRANSCRIPT").unwrap_or_default();
     let mut failures = Vec::new();
     let mut count = 0;
-    for path in paths.iter().filter(|path| path.to_string_lossy().contains(&filter)) {
+    for path in paths(folder).iter().filter(|path| path.to_string_lossy().contains(&filter)) {
         let transcript = format::read(path);
         if wanted(&transcript.options) && failures.len() < FAILURES_MAX {
             count += 1;
@@ -204,6 +191,25 @@ fn run_all(folder: &str, mut wanted: impl FnMut(&Options) -> bool, mut run: impl
         }
     }
     assert!(failures.is_empty(), "{} of {count} transcripts fail\n\n{}", failures.len(), failures.join("\n\n"));
+}
+
+/// The current second of the wall clock.
+pub fn second() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
+}
+
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/transcripts")
+}
+
+/// The transcripts below a folder of `root`, sorted.
+pub fn paths(folder: &str) -> Vec<PathBuf> {
+    let folder = root().join(folder);
+    let mut paths = Vec::new();
+    collect(&folder, &mut paths);
+    assert!(!paths.is_empty(), "{} has no transcripts", folder.display());
+    paths.sort();
+    paths
 }
 
 fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
@@ -339,6 +345,6 @@ impl Run<'_> {
 }
 
 /// Times that a transcript is tried again because a second began while it ran.
-const TRIES_MAX: usize = 3;
+pub const TRIES_MAX: usize = 3;
 /// Failures after which a test ends: each may have waited long for its answer.
 const FAILURES_MAX: usize = 12;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::node::{self, Client, Node};
 use support::original::Original;
 use support::ports::free_port;
-use support::transcript::format::Options;
+use support::transcript::format::{self, Options};
 use support::wait::until;
 
 use super::run::{Arrival, Peer};
@@ -89,6 +89,18 @@ pub struct Tcp {
 impl Tcp {
     pub fn new(address: SocketAddr) -> Self {
         Self { address, connections: HashMap::new(), current: String::new() }
+    }
+
+    /// Sends a request that is no part of the transcript, and waits for its reply.
+    pub fn ask(&mut self, request: &[u8], reply: &[u8]) -> Result<(), String> {
+        let mut received = Vec::new();
+        self.send(request)?;
+        while received != reply {
+            if self.receive(&mut received) != Arrival::Bytes {
+                return Err(format!("before the transcript, {} got {}", format::show(request), format::show(&received)));
+            }
+        }
+        Ok(())
     }
 }
 

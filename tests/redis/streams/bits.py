@@ -59,6 +59,9 @@ def command(draw):
         (1, lambda: Command(draw.choice(["BITCOUNT", "BITPOS", "BITOP", "BITFIELD", "SETBIT"]), *draw.names(6))),
     ]
     command = draw.choices([row[1] for row in rows], [row[0] for row in rows])[0]()
+    # Redis 7 ignores wrong options of an absent key; we check them, as Redis 8 does.
+    if command.words[0] in (b"BITCOUNT", b"BITPOS") and not draw.is_key(command.words[1]):
+        del command.words[3 if command.words[0] == b"BITPOS" else 2 :]
     # Redis 7 refuses a start without an end; we accept it.
     if command.words[0] == b"BITCOUNT" and len(command.words) == 3:
         command.words.append(b"-1")

@@ -46,7 +46,7 @@ def restore(draw):
         options += draw.choice(
             [[b"REPLACE"], [b"REPLACE"], [b"ABSTTL"], [b"IDLETIME", draw.integer(-1, 9)], [b"FREQ", draw.integer(-1, 256)], [b"x"]]
         )
-    return Command("RESTORE", draw.key("s"), draw.choice([0, 0, 100_000, 10**13, -1, b"x"]), dump, *map(draw.cased, options))
+    return Command("RESTORE", draw.key("s"), draw.choice([0, 0, 100_000, 2 * 10**12, -1, b"x"]), dump, *map(draw.cased, options))
 
 
 def copy(draw):

@@ -10,13 +10,16 @@
 //!
 //! Lives here: the commands, their model, the search. Not here: single stories (`one_server`).
 
+mod setups;
+
 use std::collections::HashSet;
 
 use support::node::Node;
 use support::random::Random;
 use support::redis::Redis;
+use support::uring;
 
-use super::{ALWAYS, ALWAYS_ON_FOUR, connect, keys, start, tool};
+use super::{ALWAYS, ALWAYS_ON_FOUR, connect, start, tool};
 use crate::disk::folder::Site;
 
 const KEYS_COUNT: usize = 6;
@@ -294,8 +297,14 @@ impl Players {
 }
 
 fn read_state(reader: &mut Redis) -> State {
-    let values: Vec<_> = reader.ask(&format!("MGET{}", keys(KEYS_COUNT))).split(' ').map(|value| value.parse().ok()).collect();
-    let lengths = std::array::from_fn(|queue| reader.ask(&format!("LLEN q{queue}")).parse().unwrap());
+    read_state_of(reader, "")
+}
+
+/// The state of the keys whose names begin with a hash tag.
+fn read_state_of(reader: &mut Redis, tag: &str) -> State {
+    let keys: String = (0..KEYS_COUNT).map(|key| format!(" {tag}k{key}")).collect();
+    let values: Vec<_> = reader.ask(&format!("MGET{keys}")).split(' ').map(|value| value.parse().ok()).collect();
+    let lengths = std::array::from_fn(|queue| reader.ask(&format!("LLEN {tag}q{queue}")).parse().unwrap());
     State { values: values.try_into().unwrap(), lengths }
 }
 
@@ -319,7 +328,7 @@ fn judge_folder(site: &Site, options: &str, rounds: &[Round]) {
 #[test]
 fn the_commands_of_all_clients_have_one_order() {
     let options = ["--cores 4", "--cores 8", "--cores 4 --crossing read", "--cores 3 --crossing hop", "--cores 4 --io streams"];
-    (1..).zip(options).for_each(|(seed, options)| judge(&start(options), seed));
+    (1..).zip(uring::usable(options)).for_each(|(seed, options)| judge(&start(options), seed));
 }
 
 #[test]
