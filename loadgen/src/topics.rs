@@ -13,6 +13,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ("--value_size 100", "all alike; k and m are units of 1024"),
             ("--value_size 10-500", "uniform between two sizes"),
             ("--value_size 100:9,4k:1", "sizes with weights"),
+            ("--value_size 20-200:9,1k-4k:1", "ranges with weights"),
             ("--value_size lognormal:300,1.5", "median, and standard deviation of the logarithm"),
             ("--value_size pareto:0,214,0.35", "location, scale and shape of a generalised Pareto law"),
             ("", "A key's value has the same size each time. From 24 bytes on a value tells key, writer, age and checksum;"),
@@ -42,7 +43,14 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ("", "Popular keys are scattered over the key space."),
         ],
     ),
-    ("ttls", &[("--ttl 60s", "seconds, or s, m, h and d; at most 30 days; 0 is for ever"), ("--ttl 1h:9,0:1", "with weights")]),
+    (
+        "ttls",
+        &[
+            ("--ttl 60s", "seconds, or s, m, h and d; at most 30 days; 0 is for ever"),
+            ("--ttl 1h:9,0:1", "with weights"),
+            ("--ttl 20m-2h", "uniform between two times"),
+        ],
+    ),
     (
         "presets",
         &[

@@ -1,6 +1,7 @@
 //! Which command is next, and how long items live.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use fastrand::Rng;
@@ -86,6 +87,9 @@ pub struct Mix {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Ttls {
     list: Vec<(u32, f64)>,
+    /// Instead of the list: every number of seconds in a range, all alike.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    range: Option<RangeInclusive<u32>>,
 }
 
 impl Mix {
@@ -135,16 +139,20 @@ impl Mix {
 }
 
 impl Ttls {
+    pub fn between(seconds: RangeInclusive<u32>) -> Self {
+        Self { list: Vec::new(), range: Some(seconds) }
+    }
+
     /// Whether any item gets a time to live.
     pub fn any(&self) -> bool {
-        !self.list.is_empty()
+        !self.list.is_empty() || self.range.is_some()
     }
 
     /// The time to live of the next write, in seconds.
     #[inline]
     pub fn pick(&self, rng: &mut Rng) -> u32 {
         if self.list.is_empty() {
-            return 0;
+            return self.range.clone().map_or(0, |range| rng.u32(range));
         }
         let mut point = rng.f64() * self.list.iter().map(|(_, weight)| weight).sum::<f64>();
         for (ttl, weight) in &self.list {
@@ -195,6 +203,10 @@ impl FromStr for Ttls {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some((low, high)) = text.split_once('-').filter(|_| !text.contains(':')) {
+            let range = seconds(low).zip(seconds(high)).map(|(low, high)| low..=high).filter(|range| !range.is_empty());
+            return range.map(Self::between).ok_or(format!("`{text}` is not a range of times to live, such as 20m-2h"));
+        }
         let mut list = Vec::new();
         for part in text.split(',') {
             let (ttl, weight) = part.split_once(':').unwrap_or((part, "1"));
@@ -205,7 +217,7 @@ impl FromStr for Ttls {
         if list.iter().all(|(ttl, _)| *ttl == 0) {
             list.clear();
         }
-        Ok(Self { list })
+        Ok(Self { list, range: None })
     }
 }
 

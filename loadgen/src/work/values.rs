@@ -25,6 +25,8 @@ pub enum Sizes {
     Range(u32, u32),
     /// Sizes with weights.
     List(Vec<(u32, f64)>),
+    /// Ranges with weights.
+    Bands(Vec<Band>),
     /// Log-normal with this median and this standard deviation of the logarithm.
     LogNormal {
         /// Half of the values are smaller.
@@ -41,6 +43,14 @@ pub enum Sizes {
         /// Weight of the tail.
         shape: f64,
     },
+}
+
+/// A part of `Sizes::Bands`: uniform between two sizes, both included.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Band {
+    pub low: u32,
+    pub high: u32,
+    pub weight: f64,
 }
 
 /// What a value says about itself.
@@ -162,6 +172,7 @@ impl Sizes {
         match self {
             Sizes::Fixed(size) | Sizes::Range(_, size) => *size,
             Sizes::List(list) => list.iter().map(|(size, _)| *size).max().unwrap_or(0),
+            Sizes::Bands(bands) => bands.iter().map(|band| band.high).max().unwrap_or(0),
             Sizes::LogNormal { .. } | Sizes::Pareto { .. } => TAIL_BYTES_MAX,
         }
     }
@@ -184,6 +195,14 @@ impl Sizes {
                     }
                 }
                 list.last().map_or(0, |(size, _)| *size)
+            }
+            Sizes::Bands(bands) => {
+                let mut point = rng.f64() * bands.iter().map(|band| band.weight).sum::<f64>();
+                let band = bands.iter().find(|band| {
+                    point -= band.weight;
+                    point < 0.0
+                });
+                band.or(bands.last()).map_or(0, |band| rng.u32(band.low..=band.high))
             }
             Sizes::LogNormal { median, sigma } => {
                 // Box and Muller: two uniform numbers make one normal.
@@ -215,6 +234,13 @@ impl FromStr for Sizes {
             let parts = rest.split(',').map(real).collect::<Result<Vec<_>, _>>()?;
             let [location, scale, shape] = parts[..] else { return Err("pareto:LOCATION,SCALE,SHAPE is wanted".into()) };
             Sizes::Pareto { location, scale, shape }
+        } else if text.split(',').any(|part| part.split_once(':').is_some_and(|(sizes, _)| sizes.contains('-'))) {
+            let band = |part: &str| {
+                let (sizes, weight) = part.split_once(':').ok_or(format!("`{part}` is not LOW-HIGH:WEIGHT"))?;
+                let (low, high) = sizes.split_once('-').unwrap_or((sizes, sizes));
+                Ok::<_, String>(Band { low: number(low)?, high: number(high)?, weight: real(weight)? })
+            };
+            Sizes::Bands(text.split(',').map(band).collect::<Result<_, _>>()?)
         } else if text.contains(':') {
             let pair = |part: &str| {
                 let (size, weight) = part.split_once(':').ok_or(format!("`{part}` is not SIZE:WEIGHT"))?;
@@ -228,6 +254,7 @@ impl FromStr for Sizes {
         };
         match &sizes {
             Sizes::Range(low, high) if low > high => Err("the smaller size comes first".into()),
+            Sizes::Bands(bands) if bands.iter().any(|band| band.low > band.high) => Err("the smaller size comes first".into()),
             _ if sizes.bytes_max() > VALUE_BYTES_MAX => Err(format!("values may have at most {VALUE_BYTES_MAX} bytes")),
             _ => Ok(sizes),
         }
@@ -241,6 +268,11 @@ impl fmt::Display for Sizes {
             Sizes::Range(low, high) => write!(output, "{low}-{high}"),
             Sizes::List(list) => {
                 let parts: Vec<String> = list.iter().map(|(size, weight)| format!("{size}:{weight}")).collect();
+                write!(output, "{}", parts.join(","))
+            }
+            Sizes::Bands(bands) => {
+                let parts: Vec<String> =
+                    bands.iter().map(|Band { low, high, weight }| format!("{low}-{high}:{weight}")).collect();
                 write!(output, "{}", parts.join(","))
             }
             Sizes::LogNormal { median, sigma } => write!(output, "lognormal:{median},{sigma}"),
