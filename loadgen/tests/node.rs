@@ -8,7 +8,6 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Once;
 
 use serde_json::Value;
 
@@ -52,22 +51,11 @@ impl Drop for Node {
     }
 }
 
-/// The node that the workspace's test build has put beside loadgen. Built only where it is missing: this build has other features, so it
-/// would compile the node again and replace it under other tests. Tests of this package alone use the node of the last build.
+/// The node that the workspace's build has put beside loadgen. A build from here would have other features, so it would compile the
+/// node again and replace it under other tests.
 fn program() -> PathBuf {
-    static BUILT: Once = Once::new();
     let program = Path::new(env!("CARGO_BIN_EXE_loadgen")).with_file_name("pbcache");
-    BUILT.call_once(|| {
-        if program.exists() {
-            return;
-        }
-        let release: &[&str] = if cfg!(debug_assertions) { &[] } else { &["--release"] };
-        let built = Command::new(env!("CARGO"))
-            .args(["build", "--quiet", "--package", "pbcache", "--bin", "pbcache"])
-            .args(release)
-            .status();
-        assert!(built.is_ok_and(|status| status.success()), "the node cannot be built");
-    });
+    assert!(program.exists(), "{} is missing: test with --workspace, or run `cargo build` first", program.display());
     program
 }
 

@@ -75,6 +75,11 @@ impl Server {
         text.split(' ').nth(1).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0) * PAGE_BYTES
     }
 
+    /// Ends it at once.
+    pub fn kill(mut self) {
+        let _ = self.child.kill();
+    }
+
     /// How it ended, if it has.
     pub fn ended(&mut self) -> Option<String> {
         self.child.try_wait().ok().flatten().map(|status| format!("`{}` ended: {status}", self.command))
@@ -123,15 +128,17 @@ fn pin(cpus: &[usize]) -> io::Result<()> {
 
 /// Different ports of 127.0.0.1 that are free now.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    let listeners: io::Result<Vec<_>> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    let ports = listeners.and_then(|listeners| listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect());
-    ports.map_err(|error| format!("no free port: {error}"))
+    let candidates = std::iter::repeat_with(|| fastrand::u16(PORTS)).take(count * PORT_TRIES_MAX);
+    // The listeners stay open until all are found, so that no port comes twice.
+    let listeners: Vec<_> = candidates.filter_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).take(count).collect();
+    let ports: Vec<u16> = listeners.iter().filter_map(|listener| Some(listener.local_addr().ok()?.port())).collect();
+    if ports.len() == count { Ok(ports) } else { Err(format!("no free port in {PORTS:?}")) }
 }
 
 /// The first of `CORES_MAX` ports in a row that are free now, without `taken`.
 fn free_range(taken: u16) -> Result<u16, String> {
     let is_free = |port: u16| port != taken && TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let mut firsts = std::iter::repeat_with(|| fastrand::u16(RANGE_FIRSTS)).take(RANGE_TRIES_MAX);
+    let mut firsts = std::iter::repeat_with(|| fastrand::u16(RANGE_FIRSTS)).take(PORT_TRIES_MAX);
     firsts.find(|first| (*first..first + CORES_MAX).all(is_free)).ok_or(format!("no {CORES_MAX} free ports in a row"))
 }
 
@@ -165,8 +172,11 @@ fn words(line: &str) -> Result<Vec<String>, String> {
 /// Cores of a server for which `{shard_ports}` has room.
 pub const CORES_MAX: u16 = 128;
 /// Below the ports that Linux gives to outgoing connections, one of which could take a port before the server does.
-const RANGE_FIRSTS: std::ops::Range<u16> = 12_000..32_000;
-const RANGE_TRIES_MAX: usize = 100;
+/// pbcache's tests, which may run at the same time, take those from 25,000.
+const PORTS: std::ops::Range<u16> = 18_000..25_000;
+/// Apart from `PORTS`, because a whole range is easily hit by a single port of another run.
+const RANGE_FIRSTS: std::ops::Range<u16> = 12_000..PORTS.start - CORES_MAX;
+const PORT_TRIES_MAX: usize = 100;
 /// How long a server may take until it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_BYTES: u64 = 4096;
