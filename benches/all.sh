@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Measures all figures of docs/performance.md in one run.
 #
-#   benches/all.sh FOLDER [PART ...]     writes FOLDER/PART.txt for each part, and the tables and plots of `loadgen table` below FOLDER
+#   benches/all.sh FOLDER [PART ...]     writes FOLDER/PART.txt for each part, and the tables and plots of loadgen below FOLDER
 #
 # Programs come from PATH: pbcache, loadgen, memcached, valkey-server, valkey-benchmark, redis-server, memcaslap, nutcracker and etcd.
 # `jobs` needs the frameworks that `tests/run clients` installs, and `misses` needs TRACES, a folder with cache2k's traces.
-# A part that fails is named at the end, and the others go on. All parts take about an hour, and need 20 GB below /var/tmp.
+# A part that fails is named at the end, and the others go on. All parts take about 70 minutes, and need 20 GB below /var/tmp.
 set -uo pipefail
 here=$(dirname "$0")
-parts=(cores hot_keys crossing one_core first_request several_keys jobs other_clients collections misses flash epoll modes ring ring_size disk
+parts=(setups cores hot_keys crossing one_core first_request several_keys jobs other_clients collections misses flash epoll modes ring ring_size disk
     ordered long_answers transfer)
 short=(--rounds 3 --duration 1 --warm_up 0.1)
 address='-p {port} -m 1024 -l 127.0.0.1'
@@ -17,6 +17,7 @@ at() { command -v "$1" || echo "$1"; }
 table() { loadgen table --pbcache "$(at pbcache)" --memcached "$(at memcached)" --out "$folder/$part" "${short[@]}" "$@"; }
 compare() { loadgen compare "${short[@]}" --over depth=1,16,100 --server_cpus "$(seq --separator , 0 $(($(nproc) - 1)))" "$@"; }
 
+setups() { loadgen setups --pbcache "$(at pbcache)" >"$folder/setups.md"; }
 cores() { table --sections threads,latency --rounds 5; }
 hot_keys() { table --sections skew,long_gets --cores 8; }
 crossing() { table --sections crossing --cores 2; }

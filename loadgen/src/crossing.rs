@@ -14,6 +14,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::servers::ring::RingMap;
 use crate::servers::shards::ShardMap;
@@ -50,6 +51,8 @@ pub enum Placement {
     Cores(ShardMap),
     /// The targets are the nodes of a ring.
     Nodes(RingMap),
+    /// The client spreads the keys by a hash of its own, as over a pool of memcached.
+    Hashed { targets_count: usize },
 }
 
 /// The target of each key of a work.
@@ -103,6 +106,8 @@ impl Owners {
         match &self.placement {
             Placement::Cores(map) => map.core_of(key) as usize,
             Placement::Nodes(map) => map.node_of(key),
+            // The seed keeps this hash apart from the one by which pbcache places keys.
+            Placement::Hashed { targets_count } => xxh3_64_with_seed(key, 1) as usize % targets_count,
         }
     }
 }

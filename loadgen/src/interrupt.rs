@@ -23,6 +23,11 @@ pub fn catch() {
     }
 }
 
+/// Fails once the signal has come.
+pub fn check() -> Result<(), String> {
+    if CAUGHT.load(Ordering::Relaxed) { Err("interrupted".into()) } else { Ok(()) }
+}
+
 /// Raises the limit of open files to the highest that this user may have: each connection needs one.
 pub fn raise_files_limit() {
     // SAFETY: the structure is plain data that the first call fills.

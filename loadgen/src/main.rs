@@ -8,6 +8,7 @@
 //!           -> report                                      what is read
 //!   compare: starts servers itself (servers), several sessions in alternating rounds
 //!   table: the rounds of compare for every row of pbcache's performance page
+//!   setups: pbcache beside its peers in the set-ups that people run (table::setups)
 //!   misses: as compare, with one plain client (lookaside), for miss ratios of recorded traces
 //! ```
 //!
@@ -72,6 +73,7 @@ fn act(action: &Action) -> Result<u8, String> {
         Action::Search(options) => sweep::search(options),
         Action::Compare(options) => compare::compare(options),
         Action::Table(options) => table::table(options),
+        Action::Setups(options) => table::setups::setups(options),
         Action::Misses(options) => misses::misses(options),
         Action::Echo(options) => {
             let exchange =

@@ -57,6 +57,9 @@ pub enum Action {
     /// Measure pbcache beside its peers under many loads, and write a page with tables and plots
     #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = TABLE_EXAMPLES)]
     Table(TableOptions),
+    /// Measure pbcache beside its peers in the set-ups that people run, and print a table
+    #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = SETUPS_EXAMPLES)]
+    Setups(SetupsOptions),
     /// Start several servers and find their miss ratios on recorded traces, over how much of them fits
     #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = MISSES_EXAMPLES, after_help = MORE)]
     Misses(MissesOptions),
@@ -276,6 +279,9 @@ const COMPARE_EXAMPLES: &str =
 const TABLE_EXAMPLES: &str = "  loadgen table --pbcache target/release/pbcache --memcached memcached --valkey valkey-server
   loadgen table --pbcache ./new --earlier ./old --sections small,ring --out figures
   loadgen table --pbcache ./new --memcached memcached --sections threads,skew --cores 8,32";
+const SETUPS_EXAMPLES: &str = "  loadgen setups > setups.md                               all rows, in about nine minutes
+  loadgen setups store --load script --cores 8             one row
+  loadgen setups --shrink 100 --rounds 1 --duration 0.1    a trial";
 const MISSES_EXAMPLES: &str = "  loadgen misses --trace orm-busy.trace.xz --svg . --html misses.html -- \\
     'pbcache --cores 1 --memory_size {mib} --ip 127.0.0.1 --port {port}' \\
     'memcached -t 1 -m {mib} -l 127.0.0.1 -U 0 -p {port}'";
@@ -457,6 +463,53 @@ impl TableOptions {
     pub const CORES: [u16; 2] = [2, 8];
 }
 
+#[derive(Args, Clone, Debug)]
+pub struct SetupsOptions {
+    /// Only these
+    #[arg(value_name = "NAME", value_parser = clap::builder::PossibleValuesParser::new([setups::BARE].iter().chain(&setups::ALL).map(|setup| setup.name)), help_heading = "Rows")]
+    pub names: Vec<String>,
+    /// Only the loads with this text in their name
+    #[arg(long = "load", value_name = "TEXT", help_heading = "Rows")]
+    pub load: Option<String>,
+    /// Cores of each node and threads of memcached, instead of the set-up's
+    #[arg(long = "cores", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(CORES_MAX)), help_heading = "Rows")]
+    pub cores: Option<u16>,
+    /// The node to measure [default: the pbcache beside loadgen]
+    #[arg(long = "pbcache", value_name = "PROGRAM", help_heading = "Servers")]
+    pbcache: Option<String>,
+    /// The peer of bare, cache and pool
+    #[arg(long = "memcached", value_name = "PROGRAM", default_value = "memcached", help_heading = "Servers")]
+    pub memcached: String,
+    /// The peer of store and cluster
+    #[arg(long = "valkey", value_name = "PROGRAM", default_value = "valkey-server", help_heading = "Servers")]
+    pub valkey: String,
+    /// For the servers' logs and flash files, on a disk
+    #[arg(long = "scratch", value_name = "FOLDER", default_value = "/var/tmp", help_heading = "Servers")]
+    pub scratch: PathBuf,
+    /// Rounds of a row at each depth
+    #[arg(long = "rounds", value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Rounds")]
+    pub rounds: u32,
+    /// Seconds of one measurement
+    #[arg(long = "duration", value_name = "SECONDS", default_value_t = 1.0, value_parser = positive, help_heading = "Rounds")]
+    pub duration: f64,
+    /// Seconds of work before the first round at each depth
+    #[arg(long = "warm_up", value_name = "SECONDS", default_value_t = 0.2, value_parser = positive, help_heading = "Rounds")]
+    pub warm_up: f64,
+    /// For a trial: divide the keys, and hurry the filling
+    #[arg(long = "shrink", value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100), help_heading = "Rounds")]
+    pub shrink: u32,
+    #[arg(long = "help", short = 'h', action = clap::ArgAction::Help, hide = true)]
+    help: Option<bool>,
+}
+
+impl SetupsOptions {
+    /// The path of the node. The default is of the same build as loadgen, which an installed pbcache would not be.
+    pub fn pbcache(&self) -> String {
+        let beside = || std::env::current_exe().unwrap_or_default().with_file_name("pbcache").display().to_string();
+        self.pbcache.clone().unwrap_or_else(beside)
+    }
+}
+
 /// The sections of `table`, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -543,7 +596,9 @@ impl Action {
             Action::Sweep(SweepOptions { run, .. }) | Action::Search(Search { run, .. }) => &run.output,
             Action::Compare(options) => &options.output,
             Action::Misses(options) => &options.output,
-            Action::Table(_) | Action::Explain(_) | Action::Echo(_) | Action::Puts(_) => return Ok(Vec::new()),
+            Action::Table(_) | Action::Setups(_) | Action::Explain(_) | Action::Echo(_) | Action::Puts(_) => {
+                return Ok(Vec::new());
+            }
         };
         if output.hgrm.is_some() && !matches!(self, Action::Run(_) | Action::Replay(_)) {
             return Err("--hgrm holds one measurement: it belongs to run and replay".into());
@@ -669,7 +724,7 @@ mod tests {
     #[test]
     fn a_help_text_fits_two_screens_and_begins_with_examples() {
         for (action, lines_more) in
-            [("run", 0), ("sweep", 4), ("search", 6), ("replay", 5), ("compare", 9), ("misses", 0), ("table", 0)]
+            [("run", 0), ("sweep", 4), ("search", 6), ("replay", 5), ("compare", 9), ("misses", 0), ("table", 0), ("setups", 0)]
         {
             let text = help(action);
             let lines: Vec<&str> = text.trim_end().lines().collect();

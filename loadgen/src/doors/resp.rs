@@ -77,7 +77,7 @@ pub fn mset_pair(key: &[u8], value_bytes: usize, output: &mut Vec<u8>) {
 
 /// The first words of a command, and how many more will follow.
 #[inline]
-pub(super) fn head(words: &[&[u8]], more: usize, output: &mut Vec<u8>) {
+pub fn head(words: &[&[u8]], more: usize, output: &mut Vec<u8>) {
     length(b'*', words.len() + more, output);
     words.iter().for_each(|bytes| word(bytes, output));
 }

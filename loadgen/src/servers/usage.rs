@@ -8,7 +8,7 @@
 //!
 //! Children count too: some servers are a process that watches over another one.
 //!
-//! This file contains `unsafe`: its test submits to an io_uring.
+//! This file contains `unsafe`: it reads the CPU clock of a process, and its test submits to an io_uring.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -96,6 +96,44 @@ impl Usage {
     }
 }
 
+/// CPU time of a process since its start. Unlike `Usage`, it includes threads and children that have ended, such as the fork in
+/// which Valkey rewrites its log. The kernel tells the time of ended children in ticks of 10 ms.
+pub fn lifetime_cpu_ns(process: u32) -> u64 {
+    let folder = PathBuf::from(format!("/proc/{process}"));
+    let reaped_ns = || {
+        let stat = read(&folder.join("stat"));
+        // `cutime` and `cstime`, counted from behind the program's name, which may have spaces.
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(13).take(2);
+        fields.filter_map(|field| field.parse::<u64>().ok()).sum::<u64>() * TICK_NS
+    };
+    let mut children_ns = 0;
+    // A child that is reaped between two reads would count twice or not at all.
+    for _ in 0..READS_MAX {
+        let before_ns = reaped_ns();
+        let children: String =
+            numbered(&folder.join("task")).map(|id| read(&folder.join(format!("task/{id}/children")))).collect();
+        let running = children.split_whitespace().filter_map(|child| child.parse().ok());
+        children_ns = before_ns + running.map(lifetime_cpu_ns).sum::<u64>();
+        if reaped_ns() == before_ns {
+            break;
+        }
+    }
+    cpu_clock_ns(process) + children_ns
+}
+
+/// 0 if the process is gone.
+fn cpu_clock_ns(process: u32) -> u64 {
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: both calls only write to the plain data that they are given.
+    unsafe {
+        if libc::clock_getcpuclockid(process as libc::pid_t, &mut clock) == 0 {
+            libc::clock_gettime(clock, &mut time);
+        }
+    }
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
 /// The entries of a folder of /proc.
 fn numbered(folder: &Path) -> impl Iterator<Item = u32> + use<> {
     std::fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
@@ -111,12 +149,16 @@ fn field<T: std::str::FromStr>(text: &str, name: &str) -> Option<T> {
 }
 
 const URING_LINK: &str = "anon_inode:[io_uring]";
+/// The unit of times in /proc, `USER_HZ`.
+const TICK_NS: u64 = 10_000_000;
 const READS_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
+    use std::process::{Command, Stdio};
 
     use super::*;
 
@@ -135,6 +177,20 @@ mod tests {
         after.heads.insert(9, None);
         assert_eq!(after.since(&before).submissions, None);
         assert_eq!(Usage::default().since(&before).submissions, None);
+    }
+
+    #[test]
+    fn a_child_counts_while_it_runs_and_after_its_end() {
+        // The subshell works until its own `schedstat` shows 100 ms. Then it pauses, and after its end the shell does.
+        let script = "(while read ns _ </proc/self/schedstat; [ $ns -lt 100000000 ]; do :; done; echo; read _); echo; read _";
+        let mut shell = Command::new("sh").args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        for _ in 0..2 {
+            shell.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let cpu_ms = lifetime_cpu_ns(shell.id()) / 1_000_000;
+            assert!((80..180).contains(&cpu_ms), "{cpu_ms} ms");
+            shell.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        }
+        shell.wait().unwrap();
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod plots;
 mod programs;
 mod rows;
 mod secrets;
+pub mod setups;
 mod stage;
 
 use std::sync::atomic::Ordering;
@@ -94,6 +95,10 @@ impl Progress {
             estimates_s.push(row.cells.len() as f64 * cell_s + storing.sum::<f64>());
             previous = Some(row);
         }
+        Self::of(estimates_s)
+    }
+
+    fn of(estimates_s: Vec<f64>) -> Self {
         Self { start: Instant::now(), estimates_s, begun_count: 0 }
     }
 

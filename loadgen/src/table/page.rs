@@ -203,13 +203,21 @@ fn ratio(row: &Row, cell: &Cell) -> String {
 }
 
 fn ratio_with_range(row: &Row, cell: &Cell) -> String {
-    let (least, median, greatest) = row.ratios(cell);
+    with_range(row.ratios(cell))
+}
+
+/// The `spread` of some ratios.
+pub fn with_range((least, median, greatest): (f64, f64, f64)) -> String {
     if median.is_finite() { format!("{median:.2} ({least:.2}–{greatest:.2})") } else { INVALID.into() }
 }
 
 /// The cost of the first cell, to three digits.
 fn cost(row: &Row) -> String {
-    match row.median(&row.cells[0]) {
+    three_digits(row.median(&row.cells[0]))
+}
+
+pub fn three_digits(cost: f64) -> String {
+    match cost {
         cost if !cost.is_finite() => INVALID.into(),
         cost @ ..100.0 => format!("{cost:.1}"),
         cost => {
@@ -220,7 +228,7 @@ fn cost(row: &Row) -> String {
 }
 
 /// Text that Markdown cannot mistake for markup.
-fn plain(text: &str) -> String {
+pub fn plain(text: &str) -> String {
     let mut plain = String::new();
     for character in text.chars() {
         if "\\`*_[]<>|&~$".contains(character) {

@@ -113,7 +113,7 @@ impl Program {
 }
 
 /// The number in `memcached 1.6.45` or `Valkey server v=9.1.0 sha=..`.
-fn version(output: &[u8]) -> String {
+pub fn version(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
     words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())).unwrap_or("of unknown version").into()

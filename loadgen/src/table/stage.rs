@@ -188,7 +188,7 @@ fn work(row: &Row, setup: &Setup) -> Result<Work, String> {
 }
 
 /// Until a ring is settled, a node may serve keys of the others itself.
-fn await_settled(nodes: &[Server]) -> Result<(), String> {
+pub fn await_settled(nodes: &[Server]) -> Result<(), String> {
     let is_settled = |node: &Server| {
         stats::read(&Target::Tcp(node.address), &Access::default(), Protocol::Text, "handoff wait 1")
             .is_some_and(|stats| stats.get("settled").is_some_and(|word| word == "yes"))
