@@ -6,7 +6,7 @@
 //!                             +-------- veth ---- namespace of node 2   10.99.0.3
 //! ```
 
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -334,6 +334,12 @@ fn the_laws_hold_for_every_seed() {
     hold(&seeds::sample(seeds::WHOLE_COUNT), |_| {});
 }
 
+/// The share of `cargo test`: one run with strings, and one with types and transactions.
+#[test]
+fn the_laws_hold_for_two_fixed_seeds() {
+    hold(&[3, 4], |_| {});
+}
+
 /// Every law must hold for these seeds, with this change of their plans.
 fn hold(seeds: &[u64], base: impl Fn(&mut Plan) + Sync) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(seeds.len());

@@ -3,7 +3,7 @@
 //! Lives here: processes, and one connection at a time for questions. Not here: clients (`clients`), when what is done (`plan`).
 
 use std::fs::File;
-use std::io::{BufRead, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -150,6 +150,6 @@ fn the_shipped_file_and_the_manuals_example_are_valid() {
     for alternative in ["\nmemory_file", "\ndurability"] {
         assert_eq!(read(all.replace(alternative, "\n;"), "").unwrap().redundancy, 2);
     }
-    let manual = include_str!("../../../docs/options.md");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md")).unwrap();
     read(manual.split("```").find_map(|block| block.strip_prefix("ini")).unwrap(), "").unwrap();
 }

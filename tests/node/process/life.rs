@@ -2,7 +2,6 @@
 //!
 //! Lives here: life and death of a process. Not here: option parsing (`options`).
 
-use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;

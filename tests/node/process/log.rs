@@ -2,7 +2,7 @@
 //!
 //! Lives here: these lines. Not here: the lines about members (`cluster/settling/log`), a reader that blocks (`abuse`).
 
-use std::io::{BufRead, Read};
+use std::io::Read;
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;

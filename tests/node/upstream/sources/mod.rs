@@ -8,7 +8,7 @@ mod real;
 mod s3;
 mod web;
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, Read, Write};
 use std::process::Command;
 use std::thread::JoinHandle;
 
