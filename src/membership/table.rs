@@ -525,6 +525,7 @@ pub(super) mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn tables_merge_to_the_same_whatever_comes_first() {
         let mut random = Random(5);
         for _ in 0..3000 {

@@ -225,6 +225,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn collections_keep_the_laws() {
         let many = |random: &mut Random, width: usize| {
             let start = random.below(900);

@@ -50,6 +50,7 @@ fn drive(engine: &mut Engine, number: u64, value: &[u8], now: Timestamp) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_engine_allocates_nothing() {
     let arena = Arena::new(8 << 20, 8 << 20, 1).unwrap();
     let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };

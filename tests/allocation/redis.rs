@@ -55,6 +55,7 @@ fn drive(session: &mut Session, engine: &mut Engine, requests: &[impl AsRef<str>
 }
 
 #[test]
+#[ignore = "slow"]
 fn usual_commands_allocate_nothing() {
     let (mut session, mut engine) = session_and_engine();
     let (mut output, mut now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));

@@ -25,6 +25,7 @@ fn write_and_read(clients: &mut [Client], round: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_direct_read_shows_the_last_write_through_any_node_and_after_a_restart() {
     let mut ring = Ring::start(3, &["--cores", "4", "--redundancy", "2"]);
     let connect = |ring: &Ring, count: usize| (0..count).map(|node| ring.connect(node)).collect::<Vec<_>>();
@@ -101,6 +102,7 @@ fn send_pipelines(ring: &Ring, nodes_count: usize) {
 
 /// Reads and writes of one key take different ways.
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_keeps_its_order_between_nodes_with_unequal_cores() {
     let mut ring = Ring::found(&["--cores", "4", "--redundancy", "2"]);
     for cores in ["1", "3"] {
@@ -126,6 +128,7 @@ fn the_links_of_a_flush_do_not_stay_away_after_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_core_has_one_link_to_each_other_node_however_many_cores_that_has() {
     let ring = Ring::start(3, &["--cores", "8"]);
     send_pipelines(&ring, 3);

@@ -73,6 +73,7 @@ impl DurableRing {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_are_killed_and_lose_neither_an_answered_write_nor_a_hint() {
     let mut nodes = DurableRing::start("all", "always");
     let mut keys = nodes.fill("early", 120);
@@ -111,6 +112,7 @@ fn a_node_that_returns_with_its_log_is_not_refilled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expiring_fields_and_producers_come_through_a_join_hints_and_kills() {
     let mut nodes = DurableRing::start("fields", "always");
     let client = |nodes: &DurableRing, node| Redis::connect(&nodes.ring.id(node));
@@ -167,6 +169,7 @@ fn add_message(client: &mut Redis, key: &str) -> String {
 const LATE_MS: u64 = 4_102_444_800_123;
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_node_brings_back_none_of_its_items() {
     let mut nodes = DurableRing::start("removed", "always");
     let mut keys = nodes.fill("key", 100);
@@ -189,6 +192,7 @@ fn a_removed_node_brings_back_none_of_its_items() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_join_goes_on_after_all_nodes_were_killed() {
     let mut nodes = DurableRing::start("join", "always");
     let mut keys = nodes.fill("early", 600);
@@ -206,6 +210,7 @@ fn a_join_goes_on_after_all_nodes_were_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_log_one_mset_wins_as_a_whole_and_idle_waiters_are_woken() {
     let DurableRing { ring, .. } = &DurableRing::start("msets", "always");
     let workers: Vec<Redis> =

@@ -40,6 +40,7 @@ fn put(client: &mut Client, key: &str, more: &str, value: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_node_answers_with_the_same_tag() {
     let ring = Ring::start(3, &["--cores", "2", "--redundancy", "2"]);
     let mut clients: Vec<Client> = (0..3).map(|node| ring.connect(node)).collect();

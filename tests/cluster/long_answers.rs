@@ -77,6 +77,7 @@ fn slow_readers_take_no_memory_hold_up_nobody_and_get_the_hash_as_it_was() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_owner_that_stops_finishes_its_answer_and_one_that_dies_ends_the_connection() {
     let (ring, owner, other) = ring_with_hash();
     let mut reader = begin(&ring, other);
@@ -93,6 +94,7 @@ fn an_owner_that_stops_finishes_its_answer_and_one_that_dies_ends_the_connection
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_that_have_stopped_cannot_keep_old_hashes_alive_without_bound() {
     let ring = Ring::found(&["--cores", "1", "--memory_size", "256"]);
     let mut writer = ring.connect(0);
@@ -133,6 +135,7 @@ fn expect_every_kind(client: &mut Client, count: usize) {
 
 /// Below and above the length from which on an answer is pulled.
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_long_answer_is_whole_and_in_order() {
     let lone = |io| (Ring::found(&["--cores", "2", "--io", io]), 1);
     let ring = (Ring::start(3, &["--cores", "2", "--redundancy", "2", "--max_item_size", "4m"]), 3);

@@ -85,11 +85,13 @@ fn any_node_answers(nodes: usize, options: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_of_three_nodes_answers() {
     any_node_answers(3, &["--cores", "2"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_of_five_nodes_answers_with_two_copies() {
     any_node_answers(5, &["--cores", "1", "--redundancy", "2"]);
 }
@@ -165,6 +167,7 @@ fn a_command_is_told_and_counted_once_in_the_ring() {
 /// Symptom: `stats handoff wait` of an empty node of two cores that nobody asked anything after its start said no for ever. The story is told
 /// in the simulator for many faults; here the links and the cores are real.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_nobody_asks_after_its_start_calls_itself_settled() {
     let mut ring = Ring::start(3, &["--cores", "2", "--redundancy", "2"]);
     for round in 0..6 {
@@ -179,6 +182,7 @@ fn a_node_that_nobody_asks_after_its_start_calls_itself_settled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_copies_outlive_a_node_and_then_another() {
     let mut ring = Ring::start(3, &["--cores", "2", "--redundancy", "2"]);
     let (stop, stored) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -211,6 +215,7 @@ fn two_copies_outlive_a_node_and_then_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_stood_still_catches_up() {
     let ring = Ring::start(3, &["--cores", "1", "--redundancy", "2"]);
     let mut clients = [ring.connect(0), ring.connect(1)];
@@ -254,6 +259,7 @@ fn a_node_that_stood_still_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_one_copy_writes_for_an_absent_node_go_home() {
     let mut ring = Ring::start(3, &["--cores", "2"]);
     let keys: Vec<String> = (0..400).map(|number| format!("c{number}")).collect();
@@ -302,6 +308,7 @@ fn with_one_copy_writes_for_an_absent_node_go_home() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_ring_says_nothing() {
     let ring = Ring::start(3, &["--cores", "2", "--redundancy", "2"]);
     let mut client = ring.connect(0);

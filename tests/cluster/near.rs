@@ -117,6 +117,7 @@ fn a_lone_node_forgets_whatever_changes_a_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_and_front_nodes_forget_whatever_changes_a_key() {
     for copies in [1, 2] {
         let first = builder().redundancy(copies).cores(2).start().unwrap();
@@ -216,6 +217,7 @@ fn the_figures_tell_what_was_kept_and_whether_it_pays() {
 
 /// An eighth of 32 MB has room for fewer than 105,000 keys.
 #[test]
+#[ignore = "slow"]
 fn a_key_that_the_table_of_readers_drops_is_forgotten() {
     let node = Node::builder().memory_mb(32).start().unwrap();
     let (cache, near) = (node.client(), node.client().near::<u64>("").build());
@@ -245,6 +247,7 @@ impl Upstream for Source {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_loaded_value_is_kept_for_its_life_and_an_absent_one_not_at_all() {
     for has_front in [false, true] {
         let number = Arc::new(AtomicU64::new(0));

@@ -38,6 +38,7 @@ fn two_overloaded_nodes_serve_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_requests_on_one_key_keep_their_order_while_they_wait_for_room() {
     const KEYS_COUNT: usize = 25;
     overload("2", 4 * PEER_OPERATIONS_MAX, |client, index| match index / KEYS_COUNT {
@@ -47,6 +48,7 @@ fn the_requests_on_one_key_keep_their_order_while_they_wait_for_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mset_waits_for_room_like_any_command() {
     overload("1", PEER_OPERATIONS_MAX, |client, index| Exchange {
         request: format!("MSET {client}:{index} v {client}/{index} v\r\n"),

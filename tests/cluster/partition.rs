@@ -117,6 +117,7 @@ impl Drop for Net {
 }
 
 #[test]
+#[ignore = "needs root and ip"]
 fn both_sides_of_a_silent_partition_go_on_and_agree_afterwards() {
     let mut net = match Net::new(3) {
         Ok(net) => net,

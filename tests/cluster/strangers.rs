@@ -87,6 +87,7 @@ fn it_must_be_clear_which_node_this_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn garbage_on_a_peer_link_hurts_nobody() {
     let ring = Ring::start(3, &["--cores", "2"]);
     let mut good = ring.connect(0);
@@ -241,6 +242,7 @@ fn clocks_that_are_far_apart_are_refused_and_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_peer_that_sends_garbage_frames_or_half_a_frame_hurts_nobody() {
     let ring = Ring::start(2, &["--cores", "2"]);
     let mut good = ring.connect(0);

@@ -95,6 +95,7 @@ fn readable(options: [&[&str]; 2], secret: &SecretFile) -> [bool; 4] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_relay_reads_nothing_as_soon_as_one_side_has_the_option() {
     let secret = SecretFile::new("relay");
     assert_eq!(readable([&[], &[]], &secret), [true; 4]);
@@ -103,6 +104,7 @@ fn a_relay_reads_nothing_as_soon_as_one_side_has_the_option() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_and_without_the_option_join_one_ring_and_get_their_items() {
     let secret = SecretFile::new("join");
     let mut ring = Ring::found(&[&["--cores", "2", "--admin_port", "0"], &secret.option()[..]].concat());

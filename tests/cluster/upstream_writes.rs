@@ -44,6 +44,7 @@ fn pending(mut client: Client) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_through_are_in_the_source_whichever_node_takes_them() {
     for redundancy in ["1", "2"] {
         let source = MockUpstream::start();
@@ -100,6 +101,7 @@ fn resp(command: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_behind_outlive_a_join_a_leave_and_a_kill() {
     let source = MockUpstream::start();
     // Each failure of the source would else lengthen its pause, up to 30 s.

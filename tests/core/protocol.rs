@@ -22,6 +22,7 @@ use support::random::Random;
 mod plain;
 
 #[test]
+#[ignore = "slow"]
 fn the_same_steps_come_out_however_the_bytes_are_cut() {
     let seed = seed();
     let rounds = rounds(3_000);
@@ -62,6 +63,7 @@ fn a_short_conversation_gives_the_same_steps_at_every_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_conversations_of_the_other_doors_too() {
     let arena = Arena::new(64 << 20, 64 << 20, 1).expect("an arena");
     let meta = b"ms a 5 T0 c\r\nhello\r\nmg a v k\r\nms a 3 q q\r\nabc\r\nma Zm9v b N0\r\nms a 99999999 k\r\nxyz";

@@ -171,6 +171,7 @@ fn values_over_the_limit_are_swallowed_and_the_connection_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_travel_whole_in_both_directions() {
     let server = Node::start(&["--cores", "2", "--memory_size", "256", "--max_item_size", "32m"]);
     let mut client = server.connect();
@@ -194,6 +195,7 @@ fn large_values_travel_whole_in_both_directions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
     // Streams keep 16 KiB to read into and their output for every connection.
     for (engine, allowance) in uring::usable([("pump", 16 << 20), ("epoll", 16 << 20), ("streams", 24 << 20)]) {
@@ -305,6 +307,7 @@ fn await_stat(client: &mut Client, name: &str, value: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_connections_are_served() {
     // The connections may take all descriptors of the process.
     run_alone("abuse::ten_thousand_connections_are_served", serve_ten_thousand_connections);

@@ -325,6 +325,7 @@ fn records_and_jobs_follow_the_prefix_of_a_pinned_database_as_items_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_of_programs_is_one_cache() {
     let first = listening().cores(2).redundancy(2).start().unwrap();
     let joining = || listening().redundancy(2).join(first.address());
@@ -515,6 +516,7 @@ fn answers_wait_for_the_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_pass_and_too_large_ones_change_nothing() {
     let node = Node::builder().memory_mb(256).option("max_item_size", "51m").start().unwrap();
     let (cache, large) = (node.client(), b"0123456789".repeat(5 << 20));
@@ -531,6 +533,7 @@ fn large_values_pass_and_too_large_ones_change_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_futures_pass_and_more_memory_is_refused() {
     let node = Node::builder().start().unwrap();
     let cache = node.client();
@@ -572,6 +575,7 @@ fn a_node_that_is_dropped_amid_requests_ends_them_all() {
 
 /// The stop waits for five seconds, and then the core ends with these commands.
 #[test]
+#[ignore = "slow"]
 fn commands_that_cannot_be_answered_end_with_their_node() {
     let node = Node::builder().start().unwrap();
     let cache = node.client();

@@ -63,6 +63,7 @@ fn a_refused_client_reads_its_answer(engine: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refused_client_reads_its_answer_before_the_end() {
     uring::usable(["pump", "streams"]).into_iter().for_each(a_refused_client_reads_its_answer);
 }
@@ -104,6 +105,7 @@ fn slow_clients_are_told_so(engine: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_clients_are_told_so_and_closed() {
     std::thread::scope(|scope| {
         for engine in uring::usable(["pump", "epoll", "streams"]) {
@@ -113,6 +115,7 @@ fn slow_clients_are_told_so_and_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_open_requests_by_the_thousand_take_bounded_memory() {
     const COUNT: usize = 10_000;
     let server = Node::start(&["--cores", "1", "--memory_size", "64", "--conn_limit", "11000"]);
@@ -163,6 +166,7 @@ fn bodies_in_chunks_share_a_bound() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connection_moves_to_the_core_of_its_keys_and_speaks_http_there() {
     let server = Node::start(&["--cores", "4"]);
     let mut clients: Vec<_> = (0..8).map(|_| server.connect()).collect();

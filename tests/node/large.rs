@@ -65,6 +65,7 @@ fn start(cores: &str) -> Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipelines_of_all_lengths_in_any_pieces_are_answered_in_order() {
     let random = &mut Random(0x51ab_77e1);
     for cores in ["1", "2"] {

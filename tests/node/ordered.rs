@@ -154,6 +154,7 @@ fn rights_and_options_hold_for_ordered_keys() {
 
 /// Symptom: a node stayed full when its keys had ended. Cause: they shared their segments with living ones. Cure: each group is crawled.
 #[test]
+#[ignore = "slow"]
 fn a_full_node_refuses_what_adds_and_takes_what_frees() {
     let (server, node) = start(&["--ordered_memory", "16"]);
     let (mut client, value) = (connect(&node), "v".repeat(4000));

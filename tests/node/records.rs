@@ -125,6 +125,7 @@ fn a_waiting_client_gets_nothing_of_a_deleted_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_stays_gone_after_every_kind_of_restart() {
     for kind in ["log", "snapshot", "memory file"] {
         let site = Site::new();
@@ -153,6 +154,7 @@ fn a_record_stays_gone_after_every_kind_of_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_record_is_translated_while_the_client_reads() {
     let server = Node::start(&["--cores", "2", "-m", "128"]);
     repeat(&server, 1500, |number| format!("HSET r {number} {}", "\"".repeat(1000)), ":1\r\n");

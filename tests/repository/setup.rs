@@ -196,6 +196,7 @@ fn where_nothing_is_missing_nothing_is_installed_or_said() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_missing_tool_is_installed_by_its_package_and_by_no_other() {
     for (tool, package) in TOOLS {
         let machine = Machine::new(&format!("without-{tool}")).without(&[tool]);

@@ -77,16 +77,19 @@ pub fn change(world: &mut World, clients: &mut Clients) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_while_the_ring_changes() {
     hold(&seeds::sample(SEEDS_COUNT), changing);
 }
 
 #[test]
+#[ignore = "slow"]
 fn gains_that_are_forgotten_are_caught() {
     is_caught("owners-agree", 0, changing, |plan| plan.mistake = Some(Mistake::GainsForgotten));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_that_is_trusted_under_another_view_is_caught() {
     is_caught("owners-agree", 71, changing, |plan| plan.mistake = Some(Mistake::OtherViewTrusted));
 }

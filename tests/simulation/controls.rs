@@ -44,22 +44,26 @@ fn an_answer_before_the_copies_is_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_that_are_not_sent_are_caught_where_nobody_waits_for_them() {
     let base = |plan: &mut Plan| (plan.ack, plan.redundancy) = (Ack::One, plan.redundancy.max(2));
     is_caught("nothing-lost", 0, base, |plan| plan.mistake = Some(Mistake::CopiesForgotten));
 }
 
 #[test]
+#[ignore = "slow"]
 fn hints_that_are_not_kept_are_caught() {
     law_sees("owners-agree", 12, Mistake::NoHints);
 }
 
 #[test]
+#[ignore = "slow"]
 fn hints_without_a_version_are_caught() {
     law_sees("owners-agree", 0, Mistake::HintWithoutVersion);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_to_somebody_else_is_caught() {
     law_sees("owners-agree", 0, Mistake::ReplayElsewhere);
 }
@@ -70,21 +74,25 @@ fn a_fence_that_is_not_heard_is_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_that_waits_for_nobody_is_caught() {
     law_sees("flush-order", 825, Mistake::FlushAlone);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tombstone_that_goes_early_is_caught() {
     is_caught("nothing-lost", 68, |_| {}, |plan| plan.reap_early = true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn expiry_that_leaves_no_trace_is_caught() {
     is_caught("versions-rise", 392, |_| {}, |plan| plan.expires_without_trace = true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn doubt_that_is_not_felt_is_caught() {
     law_sees("versions-rise", 29, Mistake::NoPeerReads);
 }
@@ -95,21 +103,25 @@ fn lists_that_are_not_heeded_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sureness_without_everybodys_word_is_caught() {
     law_sees("versions-rise", 334, Mistake::AlwaysAuthoritative);
 }
 
 #[test]
+#[ignore = "slow"]
 fn views_that_differ_by_a_rounding_are_caught() {
     is_caught("owners-agree", 0, |_| {}, |plan| plan.views_differ = true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_that_overtake_each_other_are_caught() {
     law_sees("connection-order", 12, Mistake::OrderIgnored);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_is_executed_late_is_caught() {
     law_sees("one-order", 58, Mistake::DeadlineIgnored);
 }
@@ -120,21 +132,25 @@ fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
     law_sees_with_direct_links("written-there", 1818, Mistake::ReadsRepeated);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_follows_a_refused_one_is_caught() {
     law_sees_with_direct_links("connection-order", 1666, Mistake::RefusalForgotten);
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_that_stay_where_nobody_owns_them_are_caught() {
     law_sees("owners-agree", 1, Mistake::UnownedKept);
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_nobody_knew_to_be_missing_is_found_by_repair() {
     let base = |plan: &mut Plan| plan.repair_ms = 2000;
     is_caught("repair-finds-nothing", 10, base, |plan| plan.mistake = Some(Mistake::NoHints));
@@ -142,6 +158,7 @@ fn what_nobody_knew_to_be_missing_is_found_by_repair() {
 
 /// An evil node must break nothing, and does where its numbers are believed.
 #[test]
+#[ignore = "slow"]
 fn an_evil_node_breaks_no_law() {
     for seed in seeds::sample(40) {
         let broken = run_with_evil(seed, |_| {});

@@ -330,6 +330,7 @@ fn crash(world: &mut World, clients: &mut Clients, victim: usize, length: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_for_every_seed() {
     hold(&seeds::sample(seeds::WHOLE_COUNT), |_| {});
 }

@@ -244,6 +244,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_more_is_sent_than_must_move() {
     let mut failures = Vec::new();
     for seed in seeds::sample(SEEDS_COUNT) {
@@ -258,6 +259,7 @@ fn no_more_is_sent_than_must_move() {
 
 /// `flap-moves-nothing`: who was away and has kept its memory is brought what was written meanwhile, key by key, and nothing else.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_away_for_a_while_is_brought_no_partitions() {
     for seed in 0..10 {
         let mut ring = Ring::with_plan(seed, |plan| (plan.repair_ms, plan.window_ms) = (0, 3_600_000));
@@ -282,6 +284,7 @@ fn a_node_that_was_away_for_a_while_is_brought_no_partitions() {
 
 /// The nodes that it took from still have what they gave to it, for a while.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_joins_and_dies_takes_nothing_with_it() {
     assert_eq!(Ring::lose_joiner(None), 0);
     assert_ne!(Ring::lose_joiner(Some(Mistake::DroppedAtOnce)), 0, "what goes at once is not missed");

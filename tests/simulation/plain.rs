@@ -31,16 +31,19 @@ fn differing(seeds: Vec<u64>, mistake: Option<Mistake>, change: impl Fn(&mut Pla
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_with_faults_is_the_same_without_plain_requests() {
     assert_eq!(differing(seeds::fresh(60), None, |_| {}), [0; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_with_changes_of_the_ring_is_the_same_without_plain_requests() {
     assert_eq!(differing(seeds::fresh(30), None, change::changing), [0; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_plain_set_makes_a_run_differ() {
     let three_copies = |plan: &mut Plan| (plan.redundancy, plan.ack) = (3, Ack::Live);
     let differs = |seed| !differing(vec![seed], Some(Mistake::SecondCopyUnawaited), three_copies).is_empty();

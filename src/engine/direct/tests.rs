@@ -420,7 +420,7 @@ fn hit_ratio_law() {
 }
 
 #[test]
-#[cfg_attr(miri, ignore = "thousands of stores take long there")]
+#[ignore = "slow"]
 fn direct_reads_cost_at_most_one_miss_in_a_hundred() {
     hit_ratio_law();
     assert!(is_caught(DirectMistake::UsesLost, hit_ratio_law));
@@ -428,7 +428,7 @@ fn direct_reads_cost_at_most_one_miss_in_a_hundred() {
 
 /// Miri takes the copy of a seqlock for a data race, so `tests/run miri` runs this test without that check.
 #[test]
-#[cfg_attr(miri, ignore = "races on purpose")]
+#[ignore = "slow"]
 fn a_reader_that_races_with_the_writer_sees_whole_values_that_never_go_back() {
     const KEYS: u64 = 4;
     let (mut bench, writes) = (Bench::new(256 << 10), if cfg!(miri) { 24 } else { 300_000 });

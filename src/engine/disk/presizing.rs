@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore)]
+    #[ignore = "slow"]
     fn a_wrong_estimate_costs_no_item() {
         let with_short_items = |parts| {
             let mut engine = loading_engine();

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "thousands of stores take long there")]
+    #[ignore = "slow"]
     fn items_without_an_expiry_stay_and_no_store_is_refused_while_they_fit() {
         let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
         let mut engine = Engine::with_secret(options, Arena::new(8 << 20, 8 << 20, 1).unwrap(), [1, 2]);

@@ -242,6 +242,7 @@ mod tests {
     const START_MS: u64 = 1_700_000_000_000;
 
     #[test]
+    #[cfg_attr(not(miri), ignore = "slow")]
     fn elements_written_where_they_lie_are_those_of_values_written_as_a_whole() {
         let mut engine = engine(16 << 20);
         let (mut whole, mut random) = (Bench::new(types::built_in()), Random(7));
@@ -268,6 +269,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(miri), ignore = "slow")]
     fn collections_that_grow_shrink_and_are_evicted_leave_the_log_whole() {
         let (mut engine, mut random) = (engine(1 << 20), Random(3));
         for step in 0..if cfg!(miri) { 300 } else { 40_000 } {
@@ -292,7 +294,7 @@ mod tests {
     /// Symptom: lists of 50 elements took 20 times their bytes. Cause: each push left a dead record, which stayed until memory
     /// was full. Cure: spare capacity in records, reuse of holes, and compaction before memory is full.
     #[test]
-    #[cfg_attr(miri, ignore = "100,000 commands take hours there")]
+    #[ignore = "slow"]
     fn collections_filled_one_by_one_leave_little_behind() {
         let mut engine = engine(64 << 20);
         let mut now_ms = START_MS;

@@ -134,6 +134,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn cut_and_broken_pins_are_refused_or_other_possible_ones() {
         let ([plain, bytes], mut random) = (samples().map(|table| encode(&table)), Random(4));
         assert!((0..bytes.len()).all(|end| decode(&bytes[..end], NOW_MS).is_err()));

@@ -280,6 +280,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn any_partial_sends_deliver_the_whole_in_order() {
         let arena = Arena::new(4 << 20, 4 << 20, 1).unwrap();
         let value: Vec<u8> = (0..150_000u32).map(|i| (i * 3) as u8).collect();

@@ -208,6 +208,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root where the kernel reserves filters on TCP sockets"]
     fn a_listener_that_ends_keeps_who_has_come_and_lets_nobody_in() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let address = Listener::probe_tcp(address.parse().unwrap()).unwrap();

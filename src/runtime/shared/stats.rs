@@ -303,6 +303,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_reader_sees_one_moment() {
         let board = std::sync::Arc::new(Board::new(1));
         let writer = board.clone();

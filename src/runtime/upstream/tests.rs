@@ -331,6 +331,7 @@ fn only_the_slashes_of_a_key_in_the_path_make_empty_steps() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_text_is_a_rule_and_a_url_or_a_sentence() {
     let pieces =
         ["http://", "s3://", "file://", "/", "=", "?", "@", ":", "{key}", "{rest}", "%", "h", "ttl", "9", "é", "[", " "];

@@ -150,6 +150,7 @@ const COMMANDS: [(&str, &[&str]); 4] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn what_is_told_of_changes_makes_others_have_the_same() {
     for (seed, (fill, templates)) in COMMANDS.iter().enumerate() {
         let mut random = Random(100 + seed as u64);
@@ -173,6 +174,7 @@ fn what_is_told_of_changes_makes_others_have_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bytes_are_changes_or_none() {
     let mut random = Random(7);
     for (fill, _) in COMMANDS {

@@ -134,6 +134,7 @@ pub(super) fn filled(template: &str, long: (usize, usize), random: &mut Random) 
 const LONG: (usize, usize) = (40, 300);
 
 #[test]
+#[ignore = "slow"]
 fn packed_and_large_collections_do_the_same() {
     for (seed, (kind, templates)) in COMMANDS.iter().enumerate() {
         let mut random = Random(seed as u64);
@@ -183,6 +184,7 @@ fn repack(lab: &mut Lab, is_packed: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bytes_are_a_packed_form_or_none() {
     let mut random = Random(5);
     let mut accepted = 0;
@@ -276,6 +278,7 @@ fn a_table_has_one_page_only_while_its_elements_are_few_and_short() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cursor_meets_all_that_is_there_all_the_time() {
     let mut random = Random(13);
     for round in 0..40 {

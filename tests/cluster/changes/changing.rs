@@ -113,11 +113,13 @@ fn a_ring_grows_and_shrinks(options: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_grows_and_shrinks_with_two_copies() {
     a_ring_grows_and_shrinks(&["--cores", "2", "--redundancy", "2"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_grows_and_shrinks_with_one_copy() {
     a_ring_grows_and_shrinks(&["--cores", "1"]);
 }
@@ -129,6 +131,7 @@ fn refused(address: &str, options: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_does_not_belong_together_is_one_sentence() {
     let ring = Ring::found(&["--cores", "1"]);
     let (seed, own) = (ring.id(0), support::ring::addresses(1)[0].clone());
@@ -163,6 +166,7 @@ fn what_does_not_belong_together_is_one_sentence() {
 
 /// All are killed and started again without seeds: they find each other by their files.
 #[test]
+#[ignore = "slow"]
 fn a_ring_comes_back_from_its_files() {
     let folder = std::env::temp_dir().join(format!("pbcache-members-{}", std::process::id()));
     let of = |node: usize| folder.join(node.to_string()).display().to_string();

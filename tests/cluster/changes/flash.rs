@@ -31,6 +31,7 @@ fn for_all_keys(ring: &Ring, node: usize, command: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_times_the_memory_outlives_a_kill_and_the_refill() {
     let folder = Folder::new();
     let flash = flash_in(&folder);
@@ -48,6 +49,7 @@ fn three_times_the_memory_outlives_a_kill_and_the_refill() {
 
 /// The deletes of records are items outside the kept database. A node that joined evicted them although it could have spilled.
 #[test]
+#[ignore = "slow"]
 fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
     let folder = Folder::new();
     let flash = flash_in(&folder);

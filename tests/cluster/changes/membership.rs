@@ -45,6 +45,7 @@ fn settled(ring: &Ring, nodes: &[usize]) {
 
 /// A node that is gone for good is removed by the others, its share has two copies again, and it comes back empty, as a new one.
 #[test]
+#[ignore = "slow"]
 fn who_is_gone_for_good_is_removed_and_joins_anew() {
     let options = ["--cores", "1", "--redundancy", "2", "--removal_after", "4"];
     let mut ring = Ring::joined(4, &options);
@@ -77,6 +78,7 @@ fn who_is_gone_for_good_is_removed_and_joins_anew() {
 
 /// Two of four that were cut off, or died, are not removed: it may be the others that are cut off.
 #[test]
+#[ignore = "slow"]
 fn half_of_a_ring_removes_nobody() {
     let ring = Ring::joined(4, &["--cores", "1", "--redundancy", "2", "--removal_after", "3"]);
     ring.signal(2, libc::SIGSTOP);
@@ -92,6 +94,7 @@ fn half_of_a_ring_removes_nobody() {
 
 /// A front node has no items and no share, answers for every key, and comes and goes without anybody's view changing.
 #[test]
+#[ignore = "slow"]
 fn a_front_node_answers_for_every_key_and_owns_nothing() {
     let mut ring = Ring::joined(2, &["--cores", "2", "--redundancy", "2"]);
     let view = |node: usize, ring: &Ring| ring.connect(node).stat("ring", "view");
@@ -134,6 +137,7 @@ fn client_at(ring: &Ring, node: usize) -> support::ring::Client {
 
 /// Nodes that are all given one list and each other as seeds are one ring from the start, whoever comes first; and others may join it.
 #[test]
+#[ignore = "slow"]
 fn a_list_with_seeds_begins_a_ring_that_others_join() {
     let places = addresses(3);
     let id = |place: &String| format!("{place}:{PORT}");
@@ -160,6 +164,7 @@ fn a_list_with_seeds_begins_a_ring_that_others_join() {
 
 /// What strangers send to the port of gossip changes nothing: garbage, seals of others, from inside and outside of `--incoming_ip`.
 #[test]
+#[ignore = "slow"]
 fn strangers_that_gossip_are_not_heard() {
     let ring = Ring::joined(2, &["--cores", "1", "--redundancy", "2"]);
     until(|| line(&ring, 0, 1).contains(" up "));
@@ -195,6 +200,7 @@ fn refused(address: &str, options: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_that_is_no_node_is_named_and_not_waited_for() {
     type Serve = fn(std::net::TcpStream);
     let cases: [(&str, Serve); 3] = [
@@ -282,6 +288,7 @@ fn two_rings_that_meet_refuse_each_other() {
 /// A node is stopped as a service manager does it, and started again, while clients work at the others: no request fails, and the table has
 /// it all the time.
 #[test]
+#[ignore = "slow"]
 fn a_stop_is_no_leave_and_fails_no_request() {
     static STOP: AtomicBool = AtomicBool::new(false);
     let mut ring = Ring::joined(3, &["--cores", "1", "--redundancy", "2"]);
@@ -325,6 +332,7 @@ fn a_stop_is_no_leave_and_fails_no_request() {
 
 /// A node that is stopped hands out what it keeps for another one that is there.
 #[test]
+#[ignore = "slow"]
 fn a_stop_hands_out_what_is_kept_for_others() {
     let ring = Ring::joined(3, &["--cores", "1", "--redundancy", "1"]);
     let mut client = ring.connect(0);

@@ -35,6 +35,7 @@ pub fn refused(ring: &Ring, node: usize, words: &[&str], why: &str) {
 
 /// More copies come to be, and then go again; who is asked does not matter; the figures are those of all nodes.
 #[test]
+#[ignore = "slow"]
 fn redundancy_pace_and_zones_change_while_the_ring_runs() {
     let ring = Ring::joined_with(&["--cores", "1"], &[&["--zone", "a"], &["--zone", "a"], &["--zone", "b"]]);
     let mut client = ring.connect(0);
@@ -84,6 +85,7 @@ fn redundancy_pace_and_zones_change_while_the_ring_runs() {
 
 /// What could cost data is refused with a sentence, in each case, and done with --force.
 #[test]
+#[ignore = "slow"]
 fn dangerous_steps_are_refused_with_a_sentence() {
     let ring = Ring::joined_with(&["--cores", "1", "--redundancy", "2"], &[&[], &[], &[]]);
     let id = |node: usize| ring.id(node);

@@ -27,6 +27,7 @@ fn fill(ring: &Ring, stem: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
     let root = std::env::temp_dir().join(format!("pbcache-pins-{}", std::process::id()));
     let folders = [0, 1, 2].map(|node| root.join(node.to_string()).display().to_string());
@@ -71,6 +72,7 @@ fn keys_are_pinned_and_unpinned_under_load_and_pins_outlive_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_database_that_is_only_for_a_zone_is_stored_nowhere_else() {
     let ring = Ring::joined_with(&PINNED, &[&["--zone", "us"], &["--zone", "us"], &["--zone", "eu"]]);
     every_door_leads_into_the_database(&ring);

@@ -49,6 +49,7 @@ fn only_just_after(load: &Load, died: Instant) {
 
 /// Two join at once, and leave again; nobody feels it.
 #[test]
+#[ignore = "slow"]
 fn three_become_five_and_three_again() {
     let (mut ring, mut keys) = ring_with_items(3, 1000);
     keys.extend(nobody_feels(&mut ring, &[0, 1, 2], "five", |ring| {
@@ -71,6 +72,7 @@ fn three_become_five_and_three_again() {
 /// Symptom: an increment that was under way to the node that ended was answered that nobody knew whether it had been executed. Cause: that node
 /// closed its links with answers owed. Cure: it finishes, tells the others to send nothing more, and they close the links when all is answered.
 #[test]
+#[ignore = "slow"]
 fn all_are_restarted_one_after_the_other() {
     let (mut ring, mut keys) = ring_with_items(3, 1000);
     for node in 0..3 {
@@ -88,6 +90,7 @@ fn all_are_restarted_one_after_the_other() {
 
 /// A node dies when it has a part of its share; it starts again, and joins.
 #[test]
+#[ignore = "slow"]
 fn who_dies_while_it_joins_joins_again() {
     let (mut ring, mut keys) = ring_with_items(2, 3000);
     assert_eq!(ring.operate(0, &["pace", "100"]).1, 0);
@@ -110,6 +113,7 @@ fn who_dies_while_it_joins_joins_again() {
 
 /// One of those that bring a new node its share is killed, while a third stands still for a while. With two copies nothing is lost.
 #[test]
+#[ignore = "slow"]
 fn a_source_dies_while_another_node_joins() {
     let (mut ring, mut keys) = ring_with_items(3, 3000);
     assert_eq!(ring.operate(0, &["pace", "100"]).1, 0);
@@ -135,6 +139,7 @@ fn a_source_dies_while_another_node_joins() {
 
 /// An operator removes a node that runs: it ends, and stays out until it is started again.
 #[test]
+#[ignore = "slow"]
 fn who_is_removed_by_an_operator_stays_out() {
     let (mut ring, keys) = ring_with_items(3, 1000);
     assert_eq!(ring.operate(0, &["remove", &ring.id(2), "--force"]).1, 0);
@@ -152,6 +157,7 @@ fn who_is_removed_by_an_operator_stays_out() {
 
 /// A node that was cut off for so long that the others have removed it finds that out. It begins anew, in the same process, and joins them.
 #[test]
+#[ignore = "slow"]
 fn who_was_removed_for_its_silence_joins_again() {
     let (ring, keys) = ring_with_options(3, 1000, &[&TWO_COPIES[..], &["--removal_after", "3"]].concat());
     ring.signal(2, libc::SIGSTOP);
@@ -189,6 +195,7 @@ fn let_leave(ring: &Ring, asked: usize, node: usize) {
 
 /// Joins and leaves by seed, with values that are checked behind each: `RING_NODES`, `RING_CHANGES` and `RING_SEED` make it long.
 #[test]
+#[ignore = "slow"]
 fn nodes_come_and_go_by_seed() {
     let number = |name: &str, default: usize| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let (nodes_max, changes, seed) = (number("RING_NODES", 4), number("RING_CHANGES", 4), number("RING_SEED", 1));

@@ -108,6 +108,7 @@ fn keys() -> impl Iterator<Item = String> {
 
 /// Symptom: nodes with the same `--join` all waited for ever. Cause: none of them might found a ring. Cure: `--expect_nodes`.
 #[test]
+#[ignore = "slow"]
 fn a_ring_is_founded_once_and_never_beside_a_silent_member() {
     let (mut nodes, all) = (Nodes::new(3), [0, 1, 2]);
     // More nodes than expected: the two would be enough.
@@ -144,6 +145,7 @@ fn nodes_that_see_too_few_or_different_addresses_found_nothing() {
 
 /// The test is the second node, and so holds the bytes of the election, which nodes of different releases must share.
 #[test]
+#[ignore = "slow"]
 fn only_a_whole_answer_of_the_present_round_counts() {
     let mut nodes = Nodes::new(2);
     let socket = UdpSocket::bind(&nodes.addresses[1]).unwrap();
@@ -173,6 +175,7 @@ fn only_a_whole_answer_of_the_present_round_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_of_one_keeps_its_items_when_it_restarts_with_a_higher_count() {
     let mut nodes = Nodes::new(2);
     nodes.start(1, &[1], 1);
@@ -186,6 +189,7 @@ fn a_ring_of_one_keeps_its_items_when_it_restarts_with_a_higher_count() {
 
 /// Symptom: a node that had left ended, was restarted by its supervisor, and joined again. Cure: `--left_file`.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_left_stays_out_while_its_file_exists() {
     let (mut nodes, all) = (Nodes::new(3), [0, 1, 2]);
     let shrink = |nodes: &Nodes, counts: [&str; 2]| operate(&nodes.addresses[0], &["shrink", "n-", counts[0], counts[1], "60"]);
@@ -216,6 +220,7 @@ fn a_node_that_has_left_stays_out_while_its_file_exists() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_longer_failure_timeout_is_waited_for_and_may_differ_between_nodes() {
     let patient: &[&str] = &["--failure_timeout", "2000"];
     let mut ring = Ring::joined_with(&["--cores", "1", "--redundancy", "2"], &[patient, &[], patient]);

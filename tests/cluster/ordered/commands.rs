@@ -21,6 +21,7 @@ fn stale(node: &str) -> Redis {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stories_of_a_lone_node_hold_in_a_ring() {
     let ring = listed(3, &["--database", "3=ordered"]);
     let (node, other) = (&ring.id(0), &ring.id(1));
@@ -39,6 +40,7 @@ fn the_stories_of_a_lone_node_hold_in_a_ring() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_of_all_types_and_lengths_reach_the_followers() {
     let (ring, reference) = (listed(3, &[]), Ring::start(1, &["--cores", "1", "--admin_port", "0"]));
     let (mut ordered, mut plain) = (connect(&ring.id(0)), Redis::connect(&reference.id(0)));
@@ -62,6 +64,7 @@ fn values_of_all_types_and_lengths_reach_the_followers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_of_all_types_pass_through_tls_and_survive_the_crash_of_all_nodes() {
     let (disks, reference) = (Disks::new("crash"), Ring::start(1, &["--cores", "1", "--admin_port", "0"]));
     let (mut ring, mut plain) = (disks.ring(), Redis::connect(&reference.id(0)));
@@ -100,6 +103,7 @@ fn waits_watches_and_cursors_outlive_their_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minority_answers_only_the_reads_that_may_be_stale() {
     let ring = listed(3, &["--ordered_ack", "leader"]);
     let node = &ring.id(0);

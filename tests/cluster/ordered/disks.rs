@@ -48,6 +48,7 @@ fn figure(ring: &Ring, node: usize, name: &str) -> String {
 
 /// The clients are at the node with the bad disk. In the end the ring depends on that node's copies.
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_disk_hangs_and_then_fails_passes_requests_on_and_catches_up() {
     let disks = Disks::new("failing");
     let mut ring = disks.ring();

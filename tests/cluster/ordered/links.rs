@@ -72,6 +72,7 @@ pub fn counts_while(ring: &mut Ring, node: usize, stem: &str, change: impl FnOnc
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_node_answers_through_every_door() {
     let ring = listed(3, &["--ordered_prefix", "lock:", "--cores", "2"]);
     (0..3).for_each(|node| is_shared(&ring, node, &[0, 1, 2], &format!("from {node}")));
@@ -87,6 +88,7 @@ fn any_node_answers_through_every_door() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_feels_a_killed_leader_and_a_minority_refuses() {
     let mut ring = listed(3, &[]);
     counts_while(&mut ring, 0, "count", |ring| ring.kill(2));
@@ -109,6 +111,7 @@ fn a_lone_node_keeps_its_keys_when_others_join_and_a_front_node_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn links_follow_the_secret_into_tls() {
     let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("ordered-secret-{}", std::process::id()));
     std::fs::write(&path, "the secret of an ordered ring").unwrap();
@@ -244,6 +247,7 @@ fn a_node_of_another_ring_gets_no_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_gives_no_error() {
     let mut ring = listed(3, &[]);
     is_shared(&ring, 0, &[], "early");

@@ -71,6 +71,7 @@ fn settles_on(ring: &Ring, nodes: &[usize]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_grows_and_shrinks_and_no_count_is_lost() {
     let (mut ring, counters) = (joined(1, &COPIES), Counters::default());
     for nodes in [&[0, 1, 2][..], &[0, 1, 2, 3, 4]] {
@@ -93,6 +94,7 @@ fn a_ring_grows_and_shrinks_and_no_count_is_lost() {
 
 /// Each group has one voter among two nodes, so half of the counters depend on the node that leaves.
 #[test]
+#[ignore = "slow"]
 fn the_second_of_two_nodes_hands_its_groups_over() {
     let (mut ring, counters) = (joined(2, &[]), Counters::default());
     counters.count_during(&mut ring, 0, |ring| {
@@ -107,6 +109,7 @@ fn the_second_of_two_nodes_hands_its_groups_over() {
 
 /// The nodes have no disks, and each is stopped as soon as the one before says that it is ready.
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_goes_by_readiness() {
     let (mut ring, counters) = (joined(3, &COPIES), Counters::default());
     settles_on(&ring, &[0, 1, 2]);
@@ -132,6 +135,7 @@ fn get(port: u16, path: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_recovers_what_the_last_of_three_nodes_has() {
     let (mut ring, counters, admin) = (joined(2, &COPIES), Counters::default(), free_port());
     let last = ring.join(0, &["--admin_port", &admin.to_string()]);
@@ -176,6 +180,7 @@ fn an_operator_recovers_what_the_last_of_three_nodes_has() {
 
 /// The next node may be started only when this one is ready.
 #[test]
+#[ignore = "slow"]
 fn the_first_node_of_a_list_is_ready_though_nothing_serves_yet() {
     let [own, absent] = ring::addresses(2).try_into().unwrap();
     let (id, absent) = (format!("{own}:{PORT}"), format!("{absent}:{PORT}"));

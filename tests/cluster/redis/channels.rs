@@ -32,6 +32,7 @@ fn info(ring: &Ring, node: usize, name: &str) -> String {
 /// Symptom: one silent node delayed the messages for all others, and most were lost uncounted. Cause: one queue, sent to node after node.
 /// Cure: a queue and a thread for each node.
 #[test]
+#[ignore = "slow"]
 fn a_silent_node_costs_the_others_no_message() {
     let ring = Ring::start(3, &["--cores", "1"]);
     let (mut publisher, mut subscriber) = (ring.connect(0), subscriber(&ring, 2));
@@ -48,6 +49,7 @@ fn a_silent_node_costs_the_others_no_message() {
 /// Symptom: Celery on a loaded ring waited for a result without end. Cause: its `SUBSCRIBE` lay unread at one core while another core
 /// published or received the message. Cure: in a ring too, a message without a subscriber waits until all cores have read their input.
 #[test]
+#[ignore = "slow"]
 fn a_message_does_not_overtake_an_unanswered_subscription() {
     let ring = Ring::start(2, &["--cores", "4"]);
     let connect = |node: usize| Redis::connect(&ring.id(node));

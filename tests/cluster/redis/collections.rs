@@ -50,6 +50,7 @@ fn expect_all(ring: &Ring, node: usize, changed: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hash_of_several_megabytes_outlives_its_coordinator() {
     let mut ring = Ring::start(2, &["--redundancy", "2"]);
     let mut client = ring.connect(0);

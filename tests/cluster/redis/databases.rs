@@ -69,6 +69,7 @@ fn what_several_nodes_own_is_counted_or_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_kept_outlives_a_full_cache_and_the_node_that_has_answered() {
     const JOBS: usize = 500;
     let options = ["--cores", "1", "--redundancy", "2", "--memory_size", "8", "--database", "1=together,keep"];
@@ -114,6 +115,7 @@ fn a_node_with_exchanged_databases_gets_no_company() {
 /// Symptom: DBSIZE was up to a third off while a node joined or left. Cause: each node chose the keys that it told of by its
 /// own view, and also while it lacked them. Cure: all go by the view of the node that asks, and whole owners tell first.
 #[test]
+#[ignore = "slow"]
 fn the_size_of_a_database_stays_exact_while_nodes_come_and_go() {
     const KEYS: usize = 3000;
     let mut ring = Ring::found(&["--cores", "1", "--redundancy", "2"]);

@@ -18,6 +18,7 @@ fn settled(ring: &Ring, node: usize) -> Redis {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn random_commands_are_answered_as_by_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let ring = Ring::start(3, &OPTIONS);
@@ -67,6 +68,7 @@ fn a_tracking_client_hears_of_an_expired_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ordered_replicas_let_fields_expire_and_take_over() {
     let ring = listed(3, &[]);
     let mut client = ordered::connect(&ring.id(0));

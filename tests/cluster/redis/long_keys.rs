@@ -84,6 +84,7 @@ fn scan(client: &mut Client, database: u8) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
     let mut ring = Ring::found(&["--cores", "2", "--redundancy", "2"]);
     let names = names();

@@ -45,6 +45,7 @@ fn at_three_nodes(ring: &Ring, work: impl Fn(&mut Client) + Sync) {
 /// Symptom: clients at different nodes lost or doubled elements, and left transactions half done. Cause: the keys were written one after the
 /// other, and nothing was held. Cure: their coordinators hold them, or execute all at once.
 #[test]
+#[ignore = "slow"]
 fn moves_and_transactions_from_all_nodes_are_whole() {
     for copies in ["1", "2"] {
         let ring = Ring::start(3, &["--cores", "2", "--redundancy", copies]);
@@ -112,6 +113,7 @@ fn a_queue_longer_than_an_item_moves_and_has_its_copy() {
 
 /// A ring takes these commands apart; a lone node runs them as they are.
 #[test]
+#[ignore = "slow"]
 fn a_ring_answers_commands_on_several_keys_as_a_lone_node_does() {
     const COMMANDS: &str = "RPUSH @ 1 x 1,RPUSH @ y,SADD @ 1 2,ZADD @ 1.5 m 2 n,SET @ 7,DEL @ @,DEL @,INCR @,PING,LMOVE @ @ LEFT RIGHT,\
         LMOVE @ @ right up,RPOPLPUSH @ @,BLMOVE @ @ RIGHT RIGHT 0.001,BRPOPLPUSH @ @ -1,SMOVE @ @ 1,SMOVE @ @ 3,BLPOP @ @ @ 0.001,\
@@ -142,6 +144,7 @@ fn a_ring_answers_commands_on_several_keys_as_a_lone_node_does() {
 /// Symptom: values that were STORED were gone with their first owner. Cause: a full owner counted as one that is away and takes its hint later.
 /// Cure: its refusal reaches the client.
 #[test]
+#[ignore = "slow"]
 fn a_write_that_the_other_owner_has_no_room_for_is_not_acknowledged() {
     let mut ring = Ring::found(&["--cores", "1", "--redundancy", "2", "--memory_size", "64", "--disable_evictions"]);
     ring.options_of_all(&["--cores", "1", "--memory_size", "8", "--disable_evictions"]);

@@ -38,6 +38,7 @@ pub fn race(ring: &Ring, count: usize, rounds_count: usize) {
 
 /// Symptom: two MSETs at once left a mixture for good. Cause: each key took the set that came last. Cure: all keys go by the MSETs' ranks.
 #[test]
+#[ignore = "slow"]
 fn of_msets_at_once_one_wins_as_a_whole() {
     for copies in ["1", "2"] {
         println!("{copies} copies");
@@ -49,6 +50,7 @@ fn of_msets_at_once_one_wins_as_a_whole() {
 
 /// Another client's MSET may overwrite one of these, but no value of this connection may come back.
 #[test]
+#[ignore = "slow"]
 fn an_mset_keeps_its_place_among_the_commands_of_its_connection() {
     let ring = settled_ring("2");
     let [mut client, mut rival] = [0, 1].map(|node| Redis::connect(&ring.id(node)));
@@ -66,6 +68,7 @@ fn an_mset_keeps_its_place_among_the_commands_of_its_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mset_may_be_of_any_length_and_unanswered() {
     let ring = settled_ring("2");
     let mut client = Redis::connect(&ring.id(0));

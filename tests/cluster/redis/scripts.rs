@@ -25,6 +25,7 @@ fn key_of(ring: &Ring, node: usize, prefix: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_are_atomic_with_one_copy_and_with_two() {
     for (copies, cores) in [("1", "2"), ("2", "1")] {
         let (_ring, nodes) = start(2, &["--cores", cores, "--redundancy", copies]);

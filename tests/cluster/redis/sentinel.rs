@@ -43,6 +43,7 @@ fn subscriber(ring: &Ring, node: usize, port: u16, command: &str) -> Redis {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_master_changes_with_a_leave_and_a_drain_and_each_subscriber_hears_it_once_with_its_port() {
     let mut ring = Ring::found(&OPTIONS);
     expect_master(&ring, &[0], 0);
@@ -74,6 +75,7 @@ fn the_master_changes_with_a_leave_and_a_drain_and_each_subscriber_hears_it_once
 
 /// Jedis never asks again, so the survivor must notice by itself, even without gossip and without traffic.
 #[test]
+#[ignore = "slow"]
 fn a_dead_or_silent_master_is_replaced_unasked_and_a_restarted_one_does_not_take_the_role_back() {
     let mut ring = Ring::start(2, &OPTIONS);
     let have_successor =

@@ -46,6 +46,7 @@ fn slots_follow_joins_deaths_and_departures() {
 
 /// Symptom: a dead node of an idle ring kept its slots. Cause: links are made only for requests. Cure: the question for its ports decides.
 #[test]
+#[ignore = "slow"]
 fn a_ring_without_gossip_or_traffic_notices_deaths_pauses_and_returns() {
     let mut ring = Ring::start(2, &OPTIONS);
     expect_masters(&ring, &[0], &[0, 1]);

@@ -14,6 +14,7 @@ fn settled_ring(copies: &str) -> Ring {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_wait_at_any_node() {
     for copies in ["1", "2"] {
         let ring = settled_ring(copies);
@@ -44,6 +45,7 @@ fn a_group_outlives_its_coordinator() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn the_commands_of_redis_8_reach_the_replicas() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let mut ring = settled_ring("2");

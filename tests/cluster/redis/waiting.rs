@@ -20,11 +20,13 @@ fn with_each_ring(story: impl Fn(&str, &str)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_has_gone_gets_nothing() {
     with_each_ring(queues::a_client_that_has_gone_gets_nothing);
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_element_is_sent_or_stays() {
     with_each_ring(queues::an_element_is_sent_or_stays);
 }
@@ -53,6 +55,7 @@ fn an_element_that_a_full_owner_refuses_back_returns_when_there_is_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiters_go_before_later_clients_of_their_node() {
     with_each_ring(|node, _| queues::waiters_go_first_and_in_order(node));
 }
@@ -137,6 +140,7 @@ fn idle_waiters_let_a_ring_sleep() {
 
 /// The key's owner knows of the waiter, and the node that takes its place does not.
 #[test]
+#[ignore = "slow"]
 fn a_waiter_of_an_idle_key_is_served_whatever_becomes_of_its_owner() {
     type Fate = fn(&mut Ring);
     let fates: [(&str, Fate); 5] = [

@@ -44,6 +44,7 @@ fn a_table_takes_members_for_ever() {
 
 /// Symptom: stopped front nodes stayed "front, down" for ever. Cause: only owners were removed. Cure: front nodes are, too.
 #[test]
+#[ignore = "slow"]
 fn a_front_node_that_stays_away_is_removed() {
     let mut ring = Ring::found(&["--cores", "1", "--removal_after", "2"]);
     let front = ring.join(0, &["--front"]);

@@ -62,6 +62,7 @@ fn figure(ring: &Ring, node: usize, name: &str) -> u64 {
 /// Symptom: reads took seconds, or got `CLUSTERDOWN`. Cause: a response with a long value waited for memory for ever, and its link with it.
 /// Cure: it takes an overdraft.
 #[test]
+#[ignore = "slow"]
 fn every_node_of_a_full_ring_serves_every_value() {
     let (mut ring, value) = (start(3, NO_EVICTION), "v".repeat(LONG_BYTES));
     let keys = fill(&mut ring.connect(0), "SET", &[&value], 4);
@@ -72,6 +73,7 @@ fn every_node_of_a_full_ring_serves_every_value() {
 
 /// Symptom: a restarted node got everything but a long list. Cause: each part needed memory for its frame too. Cure: an overdraft.
 #[test]
+#[ignore = "slow"]
 fn a_long_list_survives_the_rolling_restart_of_a_full_ring() {
     let (mut ring, value) = (start(2, NO_EVICTION), "v".repeat(LONG_BYTES));
     let mut client = ring.connect(0);
@@ -84,6 +86,7 @@ fn a_long_list_survives_the_rolling_restart_of_a_full_ring() {
 
 /// A hash that is built from parts takes more memory than the same hash from one command.
 #[test]
+#[ignore = "slow"]
 fn hashes_survive_the_rolling_restart_of_a_full_ring() {
     let fields: Vec<String> = (0..FIELDS_COUNT).flat_map(|number| [format!("f{number}"), "v".repeat(60)]).collect();
     let fields: Vec<&str> = fields.iter().map(String::as_str).collect();

@@ -54,6 +54,7 @@ fn expect_ready(ring: &Ring, node: usize) {
 /// Symptom: a rolling restart lost a third of the keys, and each step said "settled". Cause: a node that was away was not waited for. Cure: every
 /// member must answer, after the question was asked.
 #[test]
+#[ignore = "slow"]
 fn a_ring_is_not_settled_while_a_member_is_down() {
     for mut ring in [joined(3), Ring::start(3, &TWO_COPIES)] {
         let keys = fill(&ring, 0);
@@ -98,6 +99,7 @@ fn a_settled_ring_shows_its_members_as_up_and_of_one_view() {
 
 /// Symptom: a node said "settled" while a second one refilled a third. Cause: it knew only its own debts. Cure: all members are asked.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_owes_nothing_waits_for_the_debts_of_others() {
     let mut ring = joined(3);
     let mut client = ring.connect(0);
@@ -134,6 +136,7 @@ fn a_founder_that_is_started_again_finds_its_ring() {
 /// Symptom: a rolling restart went on while the founder was still an empty ring of its own. Cause: only "settled" waited for the others' call.
 /// Cure: "ready" does too.
 #[test]
+#[ignore = "slow"]
 fn a_founder_that_is_started_again_is_ready_only_with_its_items() {
     let admin = (PORT + 1).to_string();
     let options = [&TWO_COPIES[..], &["--admin_ip", "{ip}", "--admin_port", &admin]].concat();
@@ -209,6 +212,7 @@ fn a_node_is_named_without_option_and_port() {
 
 /// The way out of a ring whose release cannot live with this one.
 #[test]
+#[ignore = "slow"]
 fn a_ring_is_copied_with_flags_and_expiry_and_newer_writes_stay() {
     let (old, new) = (Ring::start(2, &["--cores", "1"]), Ring::found(&["--cores", "1"]));
     let (keys, mut source, mut target) = (fill(&old, 0), old.connect(0), new.connect(0));

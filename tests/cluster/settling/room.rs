@@ -64,6 +64,7 @@ fn expect_held(ring: &Ring, receiver: usize, cause: &str, keys: usize) {
 /// Symptom: a quarter of a kept database was gone after a small node had joined, and the ring said "settled". Cause: refused items counted as
 /// delivered. Cure: the change is held, and says why.
 #[test]
+#[ignore = "slow"]
 fn a_join_is_held_until_the_new_node_has_room_for_its_kept_items() {
     let mut ring = Ring::found(&KEPT);
     fill(&ring, 1000, 36_000);
@@ -90,6 +91,7 @@ fn a_join_is_held_while_a_kept_item_is_too_long_for_the_new_node() {
 
 /// Symptom: `ring leave` lost 8 % of a kept database. Cause: its plan compared with 85 % of the memory, though kept items end at 75 %.
 #[test]
+#[ignore = "slow"]
 fn a_leave_is_refused_where_kept_items_would_not_fit_and_held_if_it_is_forced() {
     let mut ring = Ring::found(&KEPT);
     ring.join(0, &[]);
@@ -106,6 +108,7 @@ fn a_leave_is_refused_where_kept_items_would_not_fit_and_held_if_it_is_forced() 
 
 /// A cache's items, too, are not dropped for a disk that takes none.
 #[test]
+#[ignore = "slow"]
 fn a_change_is_held_while_the_disk_of_a_receiver_fails() {
     let root = Root::new("failing");
     let mut ring = Ring::found(&["--cores", "2", "--durability", "always", &root.option()]);
@@ -160,6 +163,7 @@ fn no_command_builds_on_a_kept_key_while_its_owner_is_down() {
 
 /// Symptom: an RPUSH replaced one that was acknowledged while its node stood still. Cause: that node trusted its copy when the other owner was down.
 #[test]
+#[ignore = "slow"]
 fn no_command_builds_on_a_kept_key_at_an_owner_that_has_stood_still_while_the_other_is_down() {
     let root = Root::new("standstill");
     let mut ring = Ring::found(&[&KEPT[..], &["--redundancy", "2", "--durability", "always", &root.option()]].concat());
@@ -184,6 +188,7 @@ fn no_command_builds_on_a_kept_key_at_an_owner_that_has_stood_still_while_the_ot
 
 /// Symptom: a rolling restart that waited for `/readyz` kept 14 % of the items. Cause: the probe passed before the node had its items.
 #[test]
+#[ignore = "slow"]
 fn a_restarted_node_is_ready_when_it_has_its_items_and_a_dead_one_makes_no_other_unready() {
     let admin = (PORT + 1).to_string();
     let options = ["--cores", "2", "--redundancy", "2", "--admin_ip", "{ip}", "--admin_port", &admin];

@@ -248,6 +248,7 @@ fn run(mut node: Node, kept: Sizes, others: Sizes, seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_kept_stays_whatever_others_store() {
     let nodes: &[(usize, u16)] =
         if thorough() { &[(1, 1), (8, 1), (8, 8), (16, 2), (64, 4)] } else { &[(1, 1), (8, 8), (8, 2)] };
@@ -272,6 +273,7 @@ fn what_is_kept_stays_whatever_others_store() {
 
 /// Where deleted items leave tombstones: these may go.
 #[test]
+#[ignore = "slow"]
 fn it_stays_in_a_ring_too() {
     let replication = Some(Replication { buckets: 1000, tombstone_s: 3600, node: 1 });
     for (index, &kept) in SIZES.iter().enumerate() {

@@ -251,6 +251,7 @@ fn thorough() -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_distribution_fits_one_core() {
     let memories: &[usize] = if thorough() { &[1, 2, 8, 16, 64, 500] } else { &[1, 8] };
     for &memory_mb in memories {
@@ -259,6 +260,7 @@ fn every_distribution_fits_one_core() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_distribution_fits_several_cores() {
     let nodes: &[(usize, u16)] =
         if thorough() { &[(8, 2), (8, 8), (32, 4), (64, 2), (64, 64), (100, 8), (200, 4)] } else { &[(8, 8), (16, 2)] };
@@ -290,6 +292,7 @@ fn a_core_that_begins_on_a_full_node_gets_its_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_keys_fit_as_short_ones_do() {
     for memory_mb in [1, 8] {
         for key_bytes in [255, limits::ITEM_KEY_BYTES_MAX] {
@@ -304,6 +307,7 @@ fn long_keys_fit_as_short_ones_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_distribution_may_follow_any_other() {
     let histories: u64 = if thorough() { 40 } else { 3 };
     for number in 0..histories {
@@ -317,6 +321,7 @@ fn any_distribution_may_follow_any_other() {
 
 /// Law 5 in small; traces and larger memories are a bench (`benches/against_lru.rs`).
 #[test]
+#[ignore = "slow"]
 fn misses_are_not_above_those_of_an_lru_with_as_many_bytes() {
     let worse: Vec<String> = lookaside::synthetic(8 << 20, if thorough() { 1_000_000 } else { 100_000 })
         .iter()

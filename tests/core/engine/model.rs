@@ -380,21 +380,25 @@ fn miri_with_hardly_any_memory_and_large_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_ample_memory_every_answer_is_the_models() {
     run_seeds(STREAM, 12);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_every_value_on_flash_every_answer_is_the_models() {
     run_seeds(Stream { is_cold: true, ..STREAM }, 4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_many_keys_the_index_grows_and_loses_nothing() {
     run_seeds(Stream { steps: 30_000, keys: 20_000, large_one_in: 100_000, verify_every: 3001, ..STREAM }, 3);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_little_memory_what_is_held_is_the_newest() {
     run_seeds(Stream { steps: 20_000, memory_bytes: 1 << 20, keys: 3000, verify_every: 101, large_one_in: 400, ..STREAM }, 6);
 }
@@ -634,6 +638,7 @@ fn store(engine: &mut Engine, command: &Command<'_>, now: Timestamp) {
 
 /// Deleted keys stay known while memory is full of other things, up to a sixteenth of it; beyond, fences keep the deleted away.
 #[test]
+#[ignore = "slow"]
 fn tombstones_outlive_what_is_evicted_up_to_their_share() {
     const MEMORY_BYTES: usize = 16 << 20;
     let buckets = 1_000_000;

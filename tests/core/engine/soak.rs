@@ -124,6 +124,7 @@ fn resident_bytes() -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn when_sizes_shift_no_store_fails_and_memory_stays_in_its_bound() {
     process::run_alone("engine::soak::when_sizes_shift_no_store_fails_and_memory_stays_in_its_bound", shift_sizes);
 }

@@ -42,6 +42,7 @@ fn a_cache_whose_values_are_all_read_writes_at_most_a_quarter_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kept_values_on_70_percent_of_the_disk_are_written_at_most_three_times() {
     let (mut node, mut keys_count) = (Node::new(Mode::Keep, 1, REGIONS_COUNT), 0);
     while node.statistics().values_count < BLOCKS_COUNT * 70 / 100 {

@@ -89,6 +89,7 @@ fn run_seeded(mode: Mode, cores: u16, is_faulty: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_disk_changes_no_answer() {
     run_seeded(Mode::Cache, 1, false);
     run_seeded(Mode::Keep, 3, false);

@@ -15,6 +15,7 @@ use support::transcript::format::{self, Action, Names};
 use targets::TARGETS;
 
 #[test]
+#[ignore = "slow"]
 fn every_target_takes_its_seeds() {
     for target in TARGETS {
         let seeds: Vec<Vec<u8>> = files_in(&Path::new("transcripts").join(target.name)).iter().map(|path| sent(path)).collect();

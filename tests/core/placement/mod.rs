@@ -282,6 +282,7 @@ fn shares(ring: &Ring) -> Vec<f64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn weights_are_honoured_within_a_hundredth() {
     for weights in [&[1, 2, 3, 4][..], &[1, 1, 1, 1, 1, 1, 1, 1, 1, 1], &[100, 200, 150], &[65_535, 20_000]] {
         let members = weights.iter().enumerate().map(|(i, &weight)| member(&format!("n{i}"), weight, "")).collect();

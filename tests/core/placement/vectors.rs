@@ -128,6 +128,7 @@ fn the_vectors_are_the_published_ones() {
 
 /// The specification is enough: a program that was written from it alone finds the same.
 #[test]
+#[ignore = "needs python3"]
 fn a_second_implementation_agrees() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/placement");
     let output = match Command::new("python3").arg(folder.join("check.py")).arg(folder.join("vectors.txt")).output() {

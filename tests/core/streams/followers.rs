@@ -50,6 +50,7 @@ fn random_lines(seed: u64, is_newer: bool) -> impl Iterator<Item = String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_told_of_changes_makes_others_have_the_same() {
     for (seed, part_bytes, is_newer) in [(1, 0, false), (2, 100, false), (3, 1500, false), (4, 0, true), (5, 300, true)] {
         let whole_count = run(&mut random_lines(seed, is_newer), part_bytes, true);

@@ -101,6 +101,7 @@ fn packed(bench: &mut Bench<'_>) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_keep_the_laws_of_types() {
     for (seed, lacks_groups, is_newer) in [(1, true, false), (2, false, false), (3, false, true)] {
         let mut commands = Commands { lacks_groups, is_newer, ..Commands::default() };

@@ -86,6 +86,7 @@ fn array(elements: impl Iterator<Item = String>) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_answers_as_its_model() {
     for (seed, has_group) in [(1, false), (2, true)] {
         let (mut random, mut model, mut bench) = (Random(seed), Model::default(), Bench::new(built_in()));

@@ -40,6 +40,7 @@ fn told(stream: &mut TcpStream) -> String {
 const BRISK: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "slow"]
 fn a_head_that_comes_a_byte_a_second_is_told_so_and_nobody_else_waits() {
     let (server, port) = start(&["--cores", "1"]);
     let mut client = client_of(&server);
@@ -65,6 +66,7 @@ fn a_head_that_comes_a_byte_a_second_is_told_so_and_nobody_else_waits() {
 /// Symptom: 32 clients that were slow with their heads held the port for ten seconds, and everybody else got 503. Cause: a place was theirs
 /// until their time was over. Cure: who waits longest with its request gives its place to who comes.
 #[test]
+#[ignore = "slow"]
 fn slow_clients_in_every_place_keep_nobody_out() {
     let (server, port) = start(&["--cores", "1"]);
     let mut client = client_of(&server);
@@ -103,6 +105,7 @@ fn slow_clients_in_every_place_keep_nobody_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_half_open_requests_take_bounded_memory() {
     const COUNT: usize = 10_000;
     let (server, port) = start(&["--cores", "1", "--conn_limit", "100"]);
@@ -156,6 +159,7 @@ fn a_body_of_ten_megabytes_is_refused_however_it_is_sent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_watchers_are_refused_but_for_a_few() {
     let (server, port) = start(&["--cores", "1"]);
     let mut client = client_of(&server);

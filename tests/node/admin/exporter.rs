@@ -216,6 +216,7 @@ fn work(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn names_types_and_labels_are_those_of_the_exporter_beside_memcached() {
     let (server, port) = start(&["--cores", "2"]);
     work(&mut server.connect());

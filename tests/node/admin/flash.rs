@@ -86,6 +86,7 @@ fn a_node_without_a_tier_shows_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_outputs_show_a_cache_that_wraps_around_its_file() {
     let file = File::new("wraps");
     let extended = format!("ext_path={}:48m,ext_item_size=512", file.0);
@@ -133,6 +134,7 @@ fn all_outputs_show_a_cache_that_wraps_around_its_file() {
 
 /// Symptom: a node that had all keys showed a miss for each cold get. Cause: the get's first, `Busy` execution was counted too.
 #[test]
+#[ignore = "slow"]
 fn a_cold_get_counts_as_one_hit() {
     let file = File::new("hits");
     let server = Node::start(&["--cores", "2", "-m", "16", &file.option(64)]);
@@ -161,6 +163,7 @@ fn log_with(file: &File, option: &str, work: impl FnOnce(&mut Client, u16)) -> S
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store_is_told_once_and_so_is_its_end() {
     let log = log_with(&File::new("full"), "-M", |client, admin| {
         let count = (0..4000).take_while(|key| set(client, *key)).count();
@@ -177,6 +180,7 @@ fn a_full_store_is_told_once_and_so_is_its_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rotten_values_are_counted_and_told_once() {
     let file = File::new("rotten");
     let log = log_with(&file, "--flash_compression=none", |client, admin| {

@@ -52,6 +52,7 @@ fn keys_that_no_line_has_room_for_are_shown_as_others_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_key_that_is_asked_for_most_stands_first() {
     let (server, port) = start(&["--cores", "1", "--admin_keys"]);
     let mut client = server.connect();

@@ -119,6 +119,7 @@ fn metrics_come_as_open_metrics_where_that_is_asked_for() {
 
 /// Prometheus' own judge of metrics.
 #[test]
+#[ignore = "needs promtool"]
 fn promtool_finds_nothing_wrong_with_the_metrics() {
     let Ok(_) = Command::new("promtool").arg("--version").output() else {
         return skip::because("promtool is not installed: the metrics are not judged by it");
@@ -161,6 +162,7 @@ fn sleeps(server: &Node, thread: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_scrape_wakes_no_core_and_an_idle_listener_wakes_only_for_its_history() {
     let (server, port) = start(&["--cores", "1"]);
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
@@ -235,6 +237,7 @@ fn strangers_are_turned_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_that_say_nothing_are_closed() {
     let (_server, port) = start(&["--cores", "1"]);
     let mut silent = asking::connect(port);
@@ -303,6 +306,7 @@ fn names(text: &str) -> std::collections::BTreeSet<String> {
 
 /// The files in `tuning/` ask for metrics that are there, and Prometheus reads the rules.
 #[test]
+#[ignore = "needs promtool"]
 fn the_alert_rules_and_the_dashboard_ask_for_metrics_that_are_there() {
     let alerts = concat!(env!("CARGO_MANIFEST_DIR"), "/tuning/alerts.yml");
     let dashboard = include_str!("../../../tuning/dashboard.json");

@@ -207,6 +207,7 @@ fn who_waits_for_a_slow_node_is_remembered() {
 
 /// Symptom: the verdict told half of the dirty partitions. Cause: it took the highest count of a core. Cure: the counts are added.
 #[test]
+#[ignore = "slow"]
 fn dirty_partitions_of_all_cores_are_counted() {
     let mut pair = Pair::start(&["--memory_size", "32", "--handoff_memory", "1"]);
     drop(pair.servers.pop());

@@ -130,6 +130,7 @@ fn own_dashboard() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn dashboards_have_data_and_alert_rules_see_a_node_that_dies() {
     let mut pair = Pair::start(&crate::admin::all_features().split(' ').collect::<Vec<_>>());
     let Some(prometheus) = Prometheus::start(&pair.admins) else {

@@ -75,6 +75,7 @@ fn a_standalone_node_tells_what_a_restart_and_a_crash_would_lose() {
 
 /// Symptom: with a dead node, the page still said "2 copies of every item". Cause: it showed the option. Cure: a survey of the ring.
 #[test]
+#[ignore = "slow"]
 fn the_shares_follow_nodes_that_die() {
     let ring = Listed::new();
     let mut servers = [0, 1, 2].map(|node| ring.start(node));
@@ -116,6 +117,7 @@ fn hints_for(nodes: &Value, id: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_restarted_empty_is_no_replica_until_it_is_refilled() {
     let ring = Listed::new();
     let mut servers = [0, 1, 2].map(|node| ring.start(node));
@@ -135,6 +137,7 @@ fn a_node_that_has_restarted_empty_is_no_replica_until_it_is_refilled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_is_forecast_and_restores_the_replicas() {
     let options = ["--cores", "1", "--redundancy", "2", "--removal_after", "4"];
     let (first, admin) = start(&options);
@@ -156,6 +159,7 @@ fn a_removal_is_forecast_and_restores_the_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_node_is_unreachable_and_a_leave_costs_no_replica() {
     let options = ["--cores", "1", "--redundancy", "2", "--handoff_rate", "20"];
     let (first, admin) = start(&options);

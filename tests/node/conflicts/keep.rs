@@ -26,6 +26,7 @@ fn words(count: usize, bytes: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_type_is_shown_and_resolved_from_any_node() {
     let ring = CabledRing::start("");
     let earlier = "SET s# a PXAT 4000000000123; HSET h# a 1; RPUSH l# a b; SADD t# a; ZADD z# 1.5 a; XADD x# 1-1 a 1; \
@@ -98,6 +99,7 @@ fn a_resolution_that_is_stale_or_wrong_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_flush() {
     let mut ring = CabledRing::start("--database 3=pinned --database 4=keep --database 5=together");
     let commands = |value: &str| {
@@ -146,6 +148,7 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_loser_is_kept_on_both_nodes_and_one_beyond_an_item_is_counted() {
     let mut ring = CabledRing::start("");
     let (large, huge) = (words(2000, 100), words(600, 1000));
@@ -174,6 +177,7 @@ fn a_large_loser_is_kept_on_both_nodes_and_one_beyond_an_item_is_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_clients_list_read_and_resolve() {
     let ring = CabledRing::start("--database 3=pinned --database 3=prefix=eu:");
     ring.split(

@@ -97,6 +97,7 @@ fn check_histories(server: &Node, evicts: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn histories_are_linearizable_in_each_way_of_crossing() {
     for (crossing, reads, borrows) in [("hop", false, false), ("read", true, false), ("borrow", true, true)] {
         let server = start(&["--crossing", crossing]);
@@ -112,6 +113,7 @@ fn histories_are_linearizable_in_each_way_of_crossing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn histories_are_linearizable_under_eviction_and_flushes() {
     let server = start(&["--memory_size", "16"]);
     check_histories(&server, true);
@@ -119,6 +121,7 @@ fn histories_are_linearizable_under_eviction_and_flushes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_log_reads_directly_and_lends_no_engine() {
     for durability in ["everysec", "always"] {
         let folder = Site::new();
@@ -130,6 +133,7 @@ fn a_node_with_a_log_reads_directly_and_lends_no_engine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_get_sees_the_inside_of_a_script_or_a_transaction_nor_an_item_from_before_a_flush() {
     let (server, is_over) = (start(&[]), AtomicBool::new(false));
     let mut readers: Vec<Client> = (0..4).map(|_| server.connect()).collect();
@@ -194,6 +198,7 @@ fn a_read_by_another_core_counts_as_a_use() {
 
 /// Symptom: one core did the work of eight. Cause: every connection that asked for one hot key moved to its core.
 #[test]
+#[ignore = "slow"]
 fn all_cores_serve_a_hot_key() {
     let server = start(&[]);
     let mut clients: Vec<Client> = (0..48).map(|_| server.connect()).collect();

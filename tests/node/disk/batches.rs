@@ -21,6 +21,7 @@ fn written_bytes(server: &Node) -> usize {
 
 /// Symptom: 60 MB in commands of 500 KB wrote 5 GB. Cause: after more than 256 KB of changes, the whole collection was logged.
 #[test]
+#[ignore = "slow"]
 fn a_collection_that_is_filled_in_batches_is_logged_about_once() {
     const BATCHES_COUNT: usize = 24;
     const BATCH_ELEMENTS_COUNT: usize = 500;

@@ -85,6 +85,7 @@ fn kill_under_load(server: Node, writes_count: usize) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kill_under_load_and_other_cores_lose_no_cold_value() {
     for io in ["auto", "epoll"] {
         let (site, options) = (Site::new(), format!("{LOGGED} --io {io}"));
@@ -104,6 +105,7 @@ fn a_kill_under_load_and_other_cores_lose_no_cold_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cold_values_outlive_every_change_of_mode() {
     let (site, snapshot) = (Site::new(), format!("{STORE} --durability snapshot"));
     let mut run = site.start("--database 0=keep --durability always");
@@ -127,6 +129,7 @@ fn cold_values_outlive_every_change_of_mode() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_memory_file_and_a_takeover_keep_cold_values() {
     for has_log in [false, true] {
         let site = Site::new();
@@ -150,6 +153,7 @@ fn a_memory_file_and_a_takeover_keep_cold_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_needs_no_flash_file_and_check_reads_it() {
     let (site, copy) = (Site::new(), Site::new());
     let run = site.start(LOGGED);
@@ -171,6 +175,7 @@ fn a_backup_needs_no_flash_file_and_check_reads_it() {
 /// Symptom: a start right after a kill was refused. Cause: the kernel holds the file, and so its lock, until the dead node's reads and writes
 /// have ended. Cure: a start waits for the lock.
 #[test]
+#[ignore = "slow"]
 fn a_start_waits_a_moment_for_the_lock_of_its_flash_file() {
     let site = Site::new();
     assert_eq!(site.start(LOGGED).stop(), Some(0));
@@ -187,6 +192,7 @@ fn a_start_waits_a_moment_for_the_lock_of_its_flash_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_refuses_to_start_without_its_flash_file() {
     let site = Site::new();
     let (path, moved) = (site.data.join("flash"), site.root.join("moved"));

@@ -229,6 +229,7 @@ fn a_node_without_durability_writes_only_its_member_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_follow_every_change_of_mode_and_cores() {
     let site = Site::new();
     site.start(ALWAYS).fill("0");

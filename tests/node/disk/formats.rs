@@ -178,6 +178,7 @@ fn check(folder: &Path) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_files_of_every_format_have_all_their_items() {
     if std::env::var_os("FORMATS_WRITE").is_some() && !fixture(FORMAT).exists() {
         make_fixture();

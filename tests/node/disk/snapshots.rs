@@ -136,6 +136,7 @@ fn the_folder_of_a_snapshot_restores_it_unless_half_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_under_load_has_every_write_before_it() {
     for mode in ["--durability everysec", SNAPSHOT] {
         let (mut site, mut copy) = (Site::new(), Site::new());

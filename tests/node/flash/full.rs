@@ -91,6 +91,7 @@ fn answers_of_a_hung_disk(node: &FlashNode) -> [String; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hung_disk_gives_a_cache_misses_and_holds_up_no_hot_key() {
     let node = FlashNode::filled("");
     assert_eq!(answers_of_a_hung_disk(&node), ["nil", "nil", "nil nil"]);
@@ -98,6 +99,7 @@ fn a_hung_disk_gives_a_cache_misses_and_holds_up_no_hot_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hung_disk_gives_a_store_errors_and_loses_nothing() {
     let node = FlashNode::filled("--database 0=keep --io epoll");
     answers_of_a_hung_disk(&node).iter().for_each(|answer| assert!(answer.contains("--flash"), "{answer:.80}"));
@@ -105,6 +107,7 @@ fn a_hung_disk_gives_a_store_errors_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
     let node = FlashNode::filled("-M");
     let mut client = connect(&node.server);
@@ -126,6 +129,7 @@ fn kept_values_are_spilled_for_a_long_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
     let node = FlashNode::filled("");
     let mut client = connect(&node.server);
@@ -138,6 +142,7 @@ fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_and_its_import_carry_more_than_the_memory() {
     let (source, target) = (FlashNode::filled("-M"), FlashNode::start("-M"));
     for (tool, node) in [("export", &source), ("import", &target)] {

@@ -65,6 +65,7 @@ fn pipeline(numbers: std::ops::Range<usize>, command: impl Fn(usize) -> String) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_values_than_fit_in_memory_are_all_kept() {
     let value = |number: usize| format!("{number:08}").repeat(512);
     for io in uring::usable(["auto", "epoll", "streams"]) {

@@ -28,6 +28,7 @@ fn names(client: &mut Client, group: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn names_are_those_of_memcached_in_its_order() {
     let server = Node::start(&["--cores", "2"]);
     let (mut general, mut settings) = (names(&mut server.connect(), ""), names(&mut server.connect(), "settings"));
@@ -144,6 +145,7 @@ fn run_script(client: &mut Client, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn counters_move_as_those_of_memcached() {
     run_scripts("1 core", Node::start(&["--cores", "1"]).connect());
     run_scripts("3 cores", Node::start(&["--cores", "3"]).connect());
@@ -153,6 +155,7 @@ fn counters_move_as_those_of_memcached() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn reset_starts_every_total_again_and_keeps_what_is_now() {
     let check = |who: &str, client: &mut Client| {
         client.ask("set a 0 0 1\r\nx\r\nget a\r\n", "STORED\r\nVALUE a 0 1\r\nx\r\nEND\r\n");
@@ -236,6 +239,7 @@ fn check_states(who: &str, connect: &dyn Fn() -> Client) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn connections_are_listed_with_what_they_are_at() {
     for options in uring::usable([&["--cores", "2"][..], &["--cores", "1", "--io", "streams"]]) {
         let server = Node::start(options);
@@ -247,6 +251,7 @@ fn connections_are_listed_with_what_they_are_at() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn seconds_since_the_last_command_are_those_of_commands() {
     let check = |who: &str, connect: &dyn Fn() -> Client| {
         let (mut asking, mut quiet, mut half) = (connect(), connect(), connect());
@@ -341,6 +346,7 @@ fn check_sums(who: &str, client: &mut Client) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn classes_add_up_to_the_figures_of_the_node() {
     let server = Node::start(&["--cores", "3", "--memory_size", "32"]);
     let mut client = server.connect();

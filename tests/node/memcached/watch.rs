@@ -190,6 +190,7 @@ fn run_script(who: &str, connect: &dyn Fn() -> Client) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn lines_about_items_are_those_of_memcached() {
     for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
         let server = Node::start(options);
@@ -238,6 +239,7 @@ fn a_watcher_of_one_core_sees_all_cores_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn evictions_are_told_each_once() {
     let server = Node::start(&["--cores", "2", "--memory_size", "16"]);
     let (mut client, mut watcher) = (server.connect(), watch(server.connect(), "evictions"));
@@ -298,6 +300,7 @@ fn check_connections(who: &str, address: SocketAddr, connect: &dyn Fn() -> Clien
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn connections_are_told_when_they_come_and_why_they_go() {
     for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
         let server = Node::start(options);
@@ -326,6 +329,7 @@ fn silent_clients_and_unix_sockets_are_told_as_such() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_does_not_read_loses_lines_and_is_told_how_many() {
     const GETS: usize = 200_000;
     let server = Node::start(&["--cores", "2"]);

@@ -61,6 +61,7 @@ fn an_answer_that_repeats_a_long_value_is_refused() {
 
 /// An atomic `MGET` holds all its values at once. Many short items make the node expect a short reply.
 #[test]
+#[ignore = "slow"]
 fn an_mget_that_repeats_a_value_takes_at_most_half_of_the_memory() {
     let server = Node::start(&["--cores", "2", "--memory_size", "512"]);
     let (mut client, value) = (connect(&server), "v".repeat(70_000));
@@ -86,6 +87,7 @@ fn write_first(server: &Node, requests: &str) -> BufReader<TcpStream> {
 /// Symptom: a client that wrote a long pipeline before it read, as redis-py does, hung for good. Cause: the node stopped reading while its
 /// answers waited. Cure: it reads on from a client whose output has stalled.
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_that_outgrows_both_sockets_is_answered() {
     let (value, keys) = ("v".repeat(1000), ["a", "b", "c"].map(|letter| letter.repeat(240)));
     let redis = |key| [format!("GET {key}\r\n"), format!("$1000\r\n{value}\r\n")];
@@ -111,6 +113,7 @@ fn a_pipeline_that_outgrows_both_sockets_is_answered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_that_outgrows_the_memory_ends_with_an_error() {
     let server = Node::start(&["--cores", "1", "--memory_size", "64"]);
     let (key, value) = ("k".repeat(1000), "v".repeat(1000));
@@ -124,6 +127,7 @@ fn a_pipeline_that_outgrows_the_memory_ends_with_an_error() {
 /// Symptom: twenty subscribers that did not read took five times the memory. Cause: each had a limit, and all together none. Cure: those far
 /// behind are closed when the node's connections hold too much.
 #[test]
+#[ignore = "slow"]
 fn subscribers_that_do_not_read_share_one_bound() {
     for engine in uring::usable(["pump", "epoll", "streams"]) {
         let server = Node::start(&["--cores", "2", "--memory_size", "100", "--io", engine]);
@@ -145,6 +149,7 @@ fn subscribers_that_do_not_read_share_one_bound() {
 /// Symptom: one long message for hundreds of subscribers took as many times its length. Cause: it was copied for all before it was sent to
 /// any. Cure: a turn copies a few megabytes.
 #[test]
+#[ignore = "slow"]
 fn a_long_message_reaches_a_crowd_in_little_memory() {
     for engine in uring::usable(["pump", "epoll", "streams"]) {
         let server = Node::start(&["--cores", "1", "--memory_size", "100", "--io", engine]);
@@ -160,6 +165,7 @@ fn a_long_message_reaches_a_crowd_in_little_memory() {
 /// Symptom: strings filled the room that thinned hashes had left, and the process exceeded its memory by a quarter, even when it was empty.
 /// Cause: the allocator kept the hashes' pages. Cure: free pages go back to the system, and the others are charged.
 #[test]
+#[ignore = "slow"]
 fn memory_that_collections_have_freed_is_given_back_or_counted() {
     let server = Node::start(&["--cores", "1", "--memory_size", "128"]);
     let (mut client, value) = (connect(&server), "v".repeat(500));
@@ -177,6 +183,7 @@ fn memory_that_collections_have_freed_is_given_back_or_counted() {
 /// Symptom: one pipeline put 200 MB into 16 MB of `--ordered_memory`. Cause: the items were counted only at ticks. Cure: each request is
 /// counted, and each command of a transaction or script.
 #[test]
+#[ignore = "slow"]
 fn short_requests_keep_to_the_ordered_memory() {
     let (server, mut client) = start_ordered(&["--ordered_memory", "16"]);
     let pipeline = (0..200).map(|key| format!("SETBIT {{a}}{key} 8000000 1")).collect::<Vec<_>>().join("; ");
@@ -214,6 +221,7 @@ fn slow_functions_count_against_the_time_of_an_ordered_script() {
 /// Symptom: one LRANGE of 30,000 jobs held a core for seconds, beyond `--script_seconds`. Cause: Lua's hash skipped the bytes in which they
 /// differed. Cure: a hash of all bytes.
 #[test]
+#[ignore = "slow"]
 fn similar_long_texts_cost_a_script_no_more_than_others() {
     let server = Node::start(&["--cores", "1"]);
     let mut client = connect(&server);

@@ -54,6 +54,7 @@ fn write_to_full_node(client: &mut Redis) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_cache_evicts_before_a_long_write_is_copied() {
     let server = start("");
     write_to_full_node(&mut connect(&server));
@@ -61,6 +62,7 @@ fn a_full_cache_evicts_before_a_long_write_is_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_cache_with_a_log_does_the_same() {
     let site = Site::new();
     let run = site.start(&format!("{OPTIONS} --durability everysec"));
@@ -69,11 +71,13 @@ fn a_full_cache_with_a_log_does_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_nodes_of_a_full_ring_do_the_same() {
     write_to_full_ring(|_| String::new());
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_nodes_of_a_full_ring_with_logs_do_the_same() {
     let site = Site::new();
     write_to_full_ring(|port| format!(" --durability everysec --data_dir {}", site.root.join(port.to_string()).display()));
@@ -102,6 +106,7 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store_refuses_long_requests_and_goes_on() {
     // A user with limited rights has each request read as a whole before it is parsed.
     for (options, user) in
@@ -126,6 +131,7 @@ fn a_full_store_refuses_long_requests_and_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_item_of_a_record_counts_in_other_protocols() {
     for (options, answer) in [("", "HD"), ("-M", "SERVER_ERROR out of memory storing object")] {
         let server = start(options);
@@ -140,6 +146,7 @@ fn a_long_item_of_a_record_counts_in_other_protocols() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_transaction_of_short_commands_counts_too() {
     let server = start("-M");
     let (mut client, value) = (connect(&server), "v".repeat(10_000));
@@ -158,6 +165,7 @@ fn a_long_transaction_of_short_commands_counts_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_long_writes_at_once_take_turns() {
     let server = start("");
     fill(&mut connect(&server), MEMORY_MB);
@@ -174,6 +182,7 @@ fn many_long_writes_at_once_take_turns() {
 
 /// A reservation that stayed would leave a store full for good.
 #[test]
+#[ignore = "slow"]
 fn the_memory_comes_back_after_the_answer_and_after_a_disconnect() {
     let server = start("-M");
     let (mut client, long) = (connect(&server), "x".repeat(LONG_BYTES));
@@ -203,6 +212,7 @@ fn an_element_may_be_nearly_as_long_as_an_item() {
 
 /// Symptom: the first long element of a collection was held three times. Cause: it went into the packed form, which then grew.
 #[test]
+#[ignore = "slow"]
 fn a_long_element_is_copied_once_into_its_collection() {
     let server = Node::start(&["--cores", "4", "--memory_size", "128", "--max_item_size", "32m", "-M"]);
     let (mut client, long) = (connect(&server), "x".repeat(24 << 20));

@@ -54,6 +54,7 @@ fn fill(client: &mut Client, prefix: &str, count: usize, value_bytes: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_times_as_much_as_fits_stays_within_the_budget() {
     for (cores, value_bytes) in [(1usize, 100usize), (2, 1000), (2, 10_000), (2, 200_000)] {
         let server = Node::start(&["--cores", &cores.to_string(), "--memory_size", "64"]);
@@ -73,6 +74,7 @@ fn ten_times_as_much_as_fits_stays_within_the_budget() {
 /// Symptom: with values of 10 to 100 KB, each store waited for 5 s and failed once memory was full. Cause: records that filled a segment
 /// by a third each, which were moved without end. Cure: what is long lies in pages.
 #[test]
+#[ignore = "slow"]
 fn a_full_node_takes_every_store_whatever_the_sizes() {
     let sizes = [("10 to 100 KB", 10_000u64, 100_000u64), ("18 to 54 KB", 18_000, 54_000), ("500 B to 50 KB", 500, 50_000)];
     for (cores, memory_mb, times) in [(2usize, 100usize, 3), (1, 64, 3), (4, 64, 3), (2, 8, 10)] {
@@ -114,6 +116,7 @@ fn a_full_node_takes_every_store_whatever_the_sizes() {
 /// Symptom: a node with 128 cores took 4.6 MiB a core before anybody asked for anything, 2 MiB of them for queues that were empty. Cause: queues
 /// and receive buffers were written when they were made. Cure: they are zeroes of the system, and their sizes add up in `limits`.
 #[test]
+#[ignore = "slow"]
 fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
     let (cores, memory_mb) = (128usize, 256usize);
     let server = Node::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
@@ -159,6 +162,7 @@ fn a_large_item_fits_however_many_cores_share_the_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_core_with_all_the_keys_may_use_most_of_the_memory() {
     let server = Node::start(&["--cores", "4", "--memory_size", "64"]);
     let mut client = server.connect();

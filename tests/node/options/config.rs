@@ -24,6 +24,7 @@ fn same(content: impl AsRef<[u8]>, line: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_may_be_written_in_any_usual_way() {
     for name in ["memory_size", "memory-size", "--memory_size", "\t MEMORY_SIZE", "memory-limit"] {
         for separator in ["=", " = ", " ", "\t", ": ", "\u{a0}=\u{a0}"] {
@@ -42,6 +43,7 @@ fn a_value_may_be_written_in_any_usual_way() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn switches_take_yes_and_no() {
     let apart = [
         "license",

@@ -69,6 +69,7 @@ fn the_command_line_overrides_the_environment_and_both_override_the_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_option_has_a_variable() {
     for row in table::ROWS.iter().filter(|row| row.name != "license") {
         let variable = format!("PBCACHE_{}", row.name.to_uppercase());

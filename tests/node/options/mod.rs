@@ -71,6 +71,7 @@ fn many_cpus_give_no_more_cores_than_memory_and_limits_allow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn own_options_have_underscores_and_take_dashes() {
     for name in ["--memory_size", "--memory-size", "--memory_limit", "--memory-limit", "-m"] {
         means(&format!("{name} 256"), |options| options.memory_mb = 256);

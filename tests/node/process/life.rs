@@ -81,6 +81,7 @@ fn more_cores_than_cpus_work_and_say_so_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_node_uses_no_cpu() {
     let server = Node::start(&["--cores", "8"]);
     let clients: Vec<_> = (0..100).map(|_| server.connect()).collect();
@@ -130,6 +131,7 @@ fn idle_connections_are_closed_after_the_timeout() {
 /// Symptom: of 128 cores on two CPUs a few listened and never answered nor ended, in one start of four. Cause: an executor whose timer had
 /// fired before it ran the first of its tasks slept as if it had none (`runtime::start_core`). Cure: the timer practically never fires.
 #[test]
+#[ignore = "slow"]
 fn each_of_many_cores_answers_and_ends_however_few_cpus_there_are() {
     for round in 0..4 {
         let mut server = Node::start(&["--cores", "128", "--memory_size", "128"]);

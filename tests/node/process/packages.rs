@@ -51,6 +51,7 @@ fn assert_that_links_lead_somewhere(manual: &Path) {
 }
 
 #[test]
+#[ignore = "needs dpkg-dev"]
 fn the_debian_package_starts_a_node_by_the_line_of_its_unit() {
     let Some(folder) = programs("debian") else { return };
     let mut script = Command::new(Path::new(SOURCE).join("packaging/deb"));
@@ -87,6 +88,7 @@ fn the_debian_package_starts_a_node_by_the_line_of_its_unit() {
 }
 
 #[test]
+#[ignore = "needs dpkg-dev"]
 fn a_release_has_an_archive_that_runs_and_a_checksum_for_each_file() {
     let Some(folder) = programs("release") else { return };
     let mut script = Command::new(Path::new(SOURCE).join("packaging/release"));
@@ -119,6 +121,7 @@ fn files_that_moved_to_packaging_are_still_found_in_tuning() {
 }
 
 #[test]
+#[ignore = "runs cargo"]
 fn the_crate_holds_the_sources_the_files_they_include_and_the_manual() {
     let list = run(Command::new(env!("CARGO")).args(["package", "--list", "--allow-dirty", "--offline"]).current_dir(SOURCE));
     let resolve = |path: &Path| Path::new(SOURCE).join(path).canonicalize().ok();

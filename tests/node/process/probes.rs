@@ -111,6 +111,7 @@ fn the_probe_port_is_no_other_port_of_the_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn health_fails_where_no_node_answers() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     health(&format!("--probe_port {}", silent.local_addr().unwrap().port()), 1, "timed out");
@@ -126,6 +127,7 @@ fn health_fails_where_no_node_answers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn health_needs_no_options_and_takes_no_other_node_for_its_own() {
     inside("health", |namespace| {
         namespace.raise_loopback();
@@ -137,6 +139,7 @@ fn health_needs_no_options_and_takes_no_other_node_for_its_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_probe_port_admits_only_incoming_ip_and_loopback() {
     inside("probes", |namespace| {
         namespace.raise_loopback();

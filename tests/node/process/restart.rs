@@ -123,11 +123,13 @@ fn restart(rounds: usize, options: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root where the kernel reserves filters on TCP sockets"]
 fn fifty_restarts_on_one_port_reset_nobody() {
     restart(50, &["--cores", "2", "--conn_limit", "500"]);
 }
 
 #[test]
+#[ignore = "needs root where the kernel reserves filters on TCP sockets"]
 fn restarts_with_stock_streams_reset_nobody() {
     if uring::skip_if_refused() {
         return;

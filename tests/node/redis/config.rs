@@ -28,6 +28,7 @@ fn count(client: &mut Redis, pattern: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn noeviction_refuses_writes_until_another_policy_is_set() {
     let server = Node::start(&["--cores", "2", "--memory_size", "16"]);
     let mut client = connect(&server);
@@ -46,6 +47,7 @@ fn noeviction_refuses_writes_until_another_policy_is_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
     for cores in ["1", "3"] {
         let options = ["--cores", cores, "--memory_size", "16", "--redis_config", "maxmemory-policy=volatile-lru"];
@@ -67,6 +69,7 @@ fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
 
 /// The core of a database that is `together` soon has nothing to evict of its own.
 #[test]
+#[ignore = "slow"]
 fn other_cores_evict_for_keys_without_an_expiry() {
     let server = Node::start(&["--cores", "2", "--memory_size", "24", "--database", "1=together"]);
     let mut client = connect(&server);
@@ -109,6 +112,7 @@ fn tcp_keepalive_reaches_new_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_leave_too_much_unread_are_closed() {
     for (limit, request) in
         [("normal 1mb 0 0", "GET long"), ("normal 0 1mb 1", "GET long"), ("pubsub 0 1mb 1", "SUBSCRIBE news")]

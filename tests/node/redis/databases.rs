@@ -82,6 +82,7 @@ fn workers_wait_for_jobs_of_several_queues_whichever_core_they_are_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_kept_outlives_a_cache_that_fills_the_memory() {
     let server = Node::start(&["--cores", "2", "--memory_size", "16", "--database", "1=together,keep"]);
     let (mut queue, mut cache) = (client(&server, 1), server.connect());

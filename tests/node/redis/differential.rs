@@ -38,16 +38,19 @@ fn differ(options: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn one_core_answers_as_redis_does() {
     compare(&Node::start(&["--cores", "1"]), "3");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn four_cores_answer_as_redis_does() {
     compare(&Node::start(&["--cores", "4"]), "2");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn cold_values_answer_as_redis_does() {
     for (cores, protocol) in [("1", "3"), ("4", "2")] {
         let file = FlashFile::new();
@@ -57,6 +60,7 @@ fn cold_values_answer_as_redis_does() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_ring_answers_as_redis_does() {
     let ring = Ring::start(2, &["--cores", "1", "--redundancy", "2", "--admin_port", "0"]);
     until(|| Redis::connect(&ring.id(0)).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");

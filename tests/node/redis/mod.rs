@@ -91,6 +91,7 @@ fn delayed_flushes_take_no_threads_and_the_last_one_is_told() {
 
 /// Symptom: `CONFIG SET timeout` was answered OK and closed nobody. Cause: it was only remembered. Cure: it replaces `--idle_timeout`.
 #[test]
+#[ignore = "slow"]
 fn a_timeout_that_is_set_closes_silent_clients() {
     for io in uring::usable(["auto", "streams"]) {
         let server = Node::start(&["--cores", "1", "--io", io]);

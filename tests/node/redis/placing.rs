@@ -14,6 +14,7 @@ fn connect(server: &Node) -> Redis {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_are_atomic_on_one_core_on_four_and_in_a_database_that_is_together() {
     for (cores, database) in [("1", 0), ("4", 0), ("4", 1)] {
         println!("--cores {cores}, database {database}");

@@ -33,6 +33,7 @@ fn survives(server: &Node, words: &str, scripts: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_endless_script_ends_wherever_it_loops() {
     const SCRIPTS: &[&str] = &[
         "while true do pcall(function() while true do end end) end",

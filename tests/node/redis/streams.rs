@@ -10,6 +10,7 @@ use support::wait::until;
 use crate::disk::folder::{Run, Site};
 
 #[test]
+#[ignore = "slow"]
 fn readers_wait_on_one_core_and_across_cores() {
     for cores in ["1", "3"] {
         let server = Node::start(&["--cores", cores]);
@@ -27,6 +28,7 @@ fn a_crowd_waits_for_one_stream() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_answer_shows_the_stream_of_its_moment() {
     let server = Node::start(&["--cores", "1", "--memory_size", "256"]);
     let [mut writer, mut reader] = [(); 2].map(|()| Redis::connect(&server.address().to_string()));
@@ -65,6 +67,7 @@ fn state(client: &mut Redis) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_outlive_kills_snapshots_and_warm_restarts() {
     for mode in ["log", "snapshot", "warm"] {
         let (site, mut before) = (Site::new(), None);

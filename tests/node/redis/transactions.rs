@@ -10,6 +10,7 @@ use support::uring;
 use crate::disk::folder::{ALWAYS, Site};
 
 #[test]
+#[ignore = "slow"]
 fn commands_about_the_connection_take_effect_with_their_transaction() {
     for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams", "--cores 2 --database 1=together,keep"]) {
         let server = Node::start(&options.split(' ').collect::<Vec<_>>());

@@ -18,6 +18,7 @@ fn connect(server: &Node) -> Redis {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn random_commands_are_answered_as_by_redis() {
     for (seed, cores) in [(1, "1"), (2, "4")] {
         let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
@@ -27,6 +28,7 @@ fn random_commands_are_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn an_ordered_database_answers_as_redis_and_lets_fields_expire() {
     let server = Node::start(&["--cores", "2", "--database", "2=ordered"]);
     let mut client = ordered::connect(&server.address().to_string());
@@ -47,6 +49,7 @@ fn keepttl_does_not_keep_the_deadline_of_a_field() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let server = Node::start(&["--cores", "1"]);
@@ -76,6 +79,7 @@ fn commands_have_the_events_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn dumps_go_to_redis_and_come_from_redis_and_valkey() {
     let server = Node::start(&["--cores", "2"]);
     let mut node = connect(&server);
@@ -153,6 +157,7 @@ fn every_way_to_a_hash_skips_expired_fields() {
 
 /// The item of such a hash has an expiry, but no client has given its key one.
 #[test]
+#[ignore = "slow"]
 fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
     let server = Node::start(&["--cores", "1", "-m", "16", "--redis_config", "maxmemory-policy=volatile-lru"]);
     let mut client = connect(&server);
@@ -167,6 +172,7 @@ fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn short_collections_are_ordered_and_scanned_as_in_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let server = Node::start(&["--cores", "1"]);

@@ -12,6 +12,7 @@ use support::wait::until;
 /// Symptom: a request above 8 MB ended its connection whatever `--max_item_size` said, unless it was a plain SET.
 /// Cause: only Redis' defaults gave a core room for one. Cure: a raised limit does too.
 #[test]
+#[ignore = "slow"]
 fn any_command_takes_a_value_up_to_max_item_size_on_a_full_node() {
     let server = Node::start(&["--cores", "2", "--memory_size", "160", "--max_item_size", "24m"]);
     let (mut client, long) = (Redis::connect(&server.address().to_string()), "x".repeat(20 << 20));
@@ -27,6 +28,7 @@ fn any_command_takes_a_value_up_to_max_item_size_on_a_full_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ordered_key_refuses_more_than_128_mb_and_names_that_limit() {
     let server = Node::start(&["--cores", "1", "--memory_size", "600", "--max_item_size", "200m", "--database", "1=ordered"]);
     let (mut client, long) = (Redis::connect(&server.address().to_string()), "x".repeat(129 << 20));

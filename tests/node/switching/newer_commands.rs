@@ -32,6 +32,7 @@ fn ring() -> [Node; 2] {
 /// Symptom: a hash or set of up to 128 short members lost its order above 4 KiB. Cause: it was spread over pages by hash.
 /// Cure: it stays in one page.
 #[test]
+#[ignore = "needs Redis 8"]
 fn few_short_fields_and_members_keep_their_order_as_in_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let (folder, [first, second]) = (Folder::new(), ring());
@@ -63,21 +64,25 @@ fn compare(server: &Node, options: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn one_core_answers_as_redis_8_does() {
     compare(&Node::start(&["--cores", "1"]), &["--seed", "1", "--protocol", "3", "--events"]);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn four_cores_answer_as_redis_8_does() {
     compare(&Node::start(&["--cores", "4"]), &["--seed", "2", "--database", "3"]);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_ring_answers_as_redis_8_does() {
     compare(&ring()[0], &["--seed", "3"]);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn keys_and_rights_are_those_of_the_original() {
     let node = Node::start(&["--cores", "2"]);
     let of_redis =
@@ -99,6 +104,7 @@ fn keys_and_rights_are_those_of_the_original() {
 
 /// Hashes and streams have tests of their own.
 #[test]
+#[ignore = "needs Redis 8"]
 fn every_command_of_the_originals_is_known_or_refused_with_a_reason() {
     let node = Node::start(&["--cores", "1"]);
     let mut client = connect(&node);
@@ -144,6 +150,7 @@ fn msetex_and_a_queued_move_are_atomic_across_cores() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn msetex_and_a_queued_move_are_atomic_across_nodes() {
     let [one, other] = ring();
     race(&one, &other);

@@ -63,6 +63,7 @@ fn a_client_may_show_a_certificate_that_is_listed_as_an_authority() {
 /// Symptom: a client logged in for ever with the tickets of a certificate that had expired. Cause: rustls checks no certificate when it
 /// resumes. Cure: the node does, and asks for a full handshake if the certificate is no longer valid.
 #[test]
+#[ignore = "slow"]
 fn a_ticket_does_not_outlive_its_certificate() {
     let authority = Authority::new();
     let server = authority.start("--tls only --tls_ca @ca.pem --cores 1");

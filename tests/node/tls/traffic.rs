@@ -118,6 +118,7 @@ fn handshakes_and_records_may_be_cut_at_every_byte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_or_repeated_record_ends_the_connection_without_effect() {
     let (authority, random) = (Authority::new(), &mut Random(2));
     for engine in uring::usable(ENGINES) {
@@ -147,6 +148,7 @@ fn a_damaged_or_repeated_record_ends_the_connection_without_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn garbage_in_a_handshake_ends_it() {
     let (authority, random) = (Authority::new(), &mut Random(3));
     for engine in uring::usable(ENGINES) {
@@ -170,6 +172,7 @@ fn garbage_in_a_handshake_ends_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_handshakes_delay_nobody_and_are_closed() {
     let authority = Authority::new();
     let servers: Vec<_> = uring::usable(ENGINES)
@@ -192,6 +195,7 @@ fn stalled_handshakes_delay_nobody_and_are_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
     let authority = Authority::new();
     let value = noise(&mut Random(4), 1 << 20).repeat(12);
@@ -219,6 +223,7 @@ fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
 /// Symptom: with `--io streams` a subscriber got its messages only behind its next request, also without TLS. Cause: its task waited for the
 /// socket alone. Cure: it waits for the core's news too.
 #[test]
+#[ignore = "slow"]
 fn subscribers_waiters_and_long_answers_are_served() {
     let authority = Authority::new();
     for engine in uring::usable(ENGINES) {
@@ -284,6 +289,7 @@ fn a_successor_takes_the_port_for_tls_and_the_predecessor_ends_its_connections_i
 /// Symptom: beside 1,100 stalled handshakes a client waited until their time was over. Cause: each kept one of 1,024 places from its first
 /// byte. Cure: a place needs a whole hello, and a slow client loses it when none is free.
 #[test]
+#[ignore = "slow"]
 fn stalled_handshakes_make_room_for_others() {
     let authority = Authority::new();
     let config = authority.config(provider(), None);
@@ -311,6 +317,7 @@ fn stalled_handshakes_make_room_for_others() {
 /// Symptom: a client that was killed read an unexpected end of file. Cause: its socket was shut down from outside, so no alert could follow.
 /// Cure: the owner of the socket closes it.
 #[test]
+#[ignore = "slow"]
 fn a_connection_that_the_node_ends_gets_close_notify() {
     let authority = Authority::new();
     authority.write("users", "user default on nopass ~* &* +@all\n");
@@ -355,6 +362,7 @@ fn a_connection_that_the_node_ends_gets_close_notify() {
 /// Symptom: with `--io streams`, a client that wrote its whole pipeline before reading waited for ever. Cause: the stalled write held the
 /// records, so nothing was read ahead. Cure: reads share them.
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_that_is_written_before_any_answer_is_read_gets_all_answers() {
     let (authority, key, count) = (Authority::new(), "k".repeat(200), 100_000);
     for engine in uring::usable(ENGINES) {

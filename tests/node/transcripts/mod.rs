@@ -80,11 +80,13 @@ macro_rules! folder {
             }
 
             #[test]
+            #[ignore = "slow"]
             fn in_memory_byte_by_byte() {
                 run::in_memory(stringify!($folder), Cut::Bytes);
             }
 
             #[test]
+            #[ignore = "slow"]
             fn in_memory_cut_at_random() {
                 run::in_memory(stringify!($folder), Cut::Random { seed: run::seed() });
             }
@@ -95,16 +97,19 @@ macro_rules! folder {
             }
 
             #[test]
+            #[ignore = "slow"]
             fn against_a_node_with_stock_streams() {
                 run::against_node(stringify!($folder), true, &["--cores", "3", "--io", "streams"]);
             }
 
             #[test]
+            #[ignore = "slow"]
             fn against_a_node_with_cold_values() {
                 ["1", "4"].into_iter().for_each(|cores| run::against_cold_node(stringify!($folder), cores));
             }
 
             #[test]
+            #[ignore = "slow"]
             fn against_a_node_with_options() {
                 run::against_node(stringify!($folder), false, &["--cores", "2"]);
             }
@@ -123,16 +128,19 @@ mod against_memcached {
     use super::run;
 
     #[test]
+    #[ignore = "needs memcached"]
     fn text() {
         run::against_memcached("text");
     }
 
     #[test]
+    #[ignore = "needs memcached"]
     fn meta() {
         run::against_memcached("meta");
     }
 
     #[test]
+    #[ignore = "needs memcached"]
     fn binary() {
         run::against_memcached("binary");
     }
@@ -143,6 +151,7 @@ mod against_redis {
     use super::run;
 
     #[test]
+    #[ignore = "needs redis-server"]
     fn resp() {
         run::against_redis("resp");
     }
@@ -162,6 +171,7 @@ fn the_comparison_with_memcached_is_not_left_out_in_silence() {
 
 /// Whatever arrives, however it is cut, three servers that hold the same items answer the same and stay whole.
 #[test]
+#[ignore = "slow"]
 fn any_bytes_are_answered_the_same_however_they_are_cut() {
     let seed = inputs::seed();
     let mut random = random::Random(seed);

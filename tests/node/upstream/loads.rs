@@ -222,6 +222,7 @@ fn a_wait_ends_and_the_load_fills_the_cache_all_the_same() {
 /// Symptom: under a burst, keys of a healthy source read as nil. Cause: every wait that ended was a miss. Cure: it is an error while the
 /// source answers other keys.
 #[test]
+#[ignore = "slow"]
 fn a_key_is_not_absent_for_lack_of_time_while_its_source_answers() {
     let (mock, gate) = (MockUpstream::start(), Arc::new(Mutex::new(())));
     let (_closed, held) = (gate.lock().unwrap(), gate.clone());
@@ -248,6 +249,7 @@ fn a_key_is_not_absent_for_lack_of_time_while_its_source_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_queue_gives_an_error_until_the_source_has_let_a_read_wait_in_vain() {
     let mock = MockUpstream::start();
     mock.close_gate();

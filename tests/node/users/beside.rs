@@ -26,6 +26,7 @@ fn both() -> Option<[(Node, Client); 2]> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn every_command_has_the_verdicts_of_redis() {
     let Some([(_redis, mut theirs), (_node, mut ours)]) = both() else { return };
     let categories = say(&mut theirs, "ACL CAT");
@@ -55,6 +56,7 @@ fn every_command_has_the_verdicts_of_redis() {
 const DIFFERENT: &[&str] = &["migrate", "pfdebug", "restore-asking", "pfmerge"];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn wrong_rules_have_the_errors_of_redis() {
     let Some([(_redis, mut theirs), (_node, mut ours)]) = both() else { return };
     let rules =

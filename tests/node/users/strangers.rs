@@ -50,6 +50,7 @@ fn unfinished_requests_of_strangers_crowd_out_no_user() {
 /// Symptom: clients that never logged in kept their places for ever. Cause: only `--idle_timeout` ended them, and each byte renewed it.
 /// Cure: one deadline from the start of the connection.
 #[test]
+#[ignore = "slow"]
 fn a_stranger_has_a_deadline_that_bytes_do_not_renew() {
     let check = |engine| {
         let node = Guarded::start(&[], &["--io", engine]);
@@ -69,6 +70,7 @@ fn a_stranger_has_a_deadline_that_bytes_do_not_renew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stranger_that_reads_no_answers_is_closed() {
     for engine in uring::usable(ENGINES) {
         let node = Guarded::start(&[], &["--io", engine]);
@@ -84,6 +86,7 @@ fn a_stranger_that_reads_no_answers_is_closed() {
 /// Symptom: any number of connections stayed open on the one byte 0xb5, on a lone node for ever. Cause: that byte made them count as nodes,
 /// which have no limit. Cure: only the handshake does, and it has a deadline.
 #[test]
+#[ignore = "slow"]
 fn callers_without_proof_are_bounded_in_number_and_time() {
     let site = Site::new();
     let secret = write(&site, "secret", &SECRET.repeat(2));

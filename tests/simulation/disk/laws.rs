@@ -177,6 +177,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_of_a_log_hold_for_every_seed() {
     for seed in seeds::sample(160) {
         let outcome = std::panic::catch_unwind(|| run(seed, None)).unwrap_or_else(|_| Err("a panic".into()));

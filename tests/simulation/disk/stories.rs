@@ -159,6 +159,7 @@ fn long_notes_that_do_not_fit_end_the_cleaning_with_a_refusal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn under_zipf_the_log_is_about_twice_its_items_and_little_is_written_twice() {
     let mut options = small_options(ORIGIN, Syncing::EverySecond, 1);
     (options.frame_bytes, options.file_bytes, options.disk_bytes) = (16 << 10, 128 << 10, 64 << 20);

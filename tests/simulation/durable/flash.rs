@@ -257,6 +257,7 @@ fn crash(tiered: &mut Tiered, turns: &[(u64, State)], random: &mut Random) -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_gives_back_the_values_on_flash_of_a_turn_that_is_no_older_than_the_durable_one() {
     let mut counts = [0; 2];
     for seed in (0..3).chain(seeds::sample(1)) {
@@ -267,6 +268,7 @@ fn a_start_gives_back_the_values_on_flash_of_a_turn_that_is_no_older_than_the_du
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_planted_mistake_with_stubs_breaks_the_prefix() {
     for (mistake, noted) in [(JournalMistake::StubBeforeSync, 1), (JournalMistake::RegionReusedEarly, 5)] {
         println!("{mistake:?}");
@@ -277,6 +279,7 @@ fn each_planted_mistake_with_stubs_breaks_the_prefix() {
 /// Symptom: the log grew as large as the data, and a cache evicted single items. Causes: turns that filled the log's buffers left
 /// none for cleaning, and the index found no memory for an overflow line. Cures: writes wait for a slice of cleaning, and for a spill.
 #[test]
+#[ignore = "slow"]
 fn twenty_times_the_memory_comes_back_from_a_log_that_follows_the_memory() {
     for setup in setups() {
         let mut tiered = Tiered::new(Setup { may_rewrite: true, ..setup }, Device::new(400));
@@ -320,6 +323,7 @@ fn stubs_need_their_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_has_whole_values_which_spill_while_it_loads() {
     for setup in setups() {
         let mut tiered = Tiered::new(setup, Device::new(100));

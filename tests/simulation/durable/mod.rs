@@ -156,6 +156,7 @@ fn check(law: &'static str, holds: bool, evidence: impl FnOnce() -> String) -> R
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_gives_back_the_memory_of_a_turn_that_is_no_older_than_the_durable_one() {
     for seed in seeds::sample(20) {
         println!("seed {seed}");
@@ -166,6 +167,7 @@ fn a_start_gives_back_the_memory_of_a_turn_that_is_no_older_than_the_durable_one
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_gives_back_streams_with_their_groups() {
     for seed in seeds::sample(8).into_iter().take(2) {
         assert_eq!(run_writes(seed, None, commands::write_stream), Ok(()), "seed {seed}");

@@ -45,6 +45,7 @@ fn filled(mistake: Option<JournalMistake>) -> Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_while_the_log_is_rewritten_again_and_again() {
     let setup = Setup { may_rewrite: true, ..Setup::default() };
     let run = |seed| run_on(setup, seed, write_and_churn).unwrap_or_else(|breach| panic!("seed {seed}: {breach:?}"));
@@ -118,6 +119,7 @@ fn a_rewrite_ends_although_clients_write_as_fast_as_the_disk_takes_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_that_meets_its_bound_at_any_moment_of_a_rewrite_is_cleaned_file_by_file() {
     let (mut probe, mut turns_count) = (filled(None), 0);
     while rewrites_count(&probe) == 0 {

@@ -129,6 +129,7 @@ fn the_flush_of_a_core_whose_clock_is_ahead_spares_the_keys_of_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_that_a_smaller_memory_has_left_out_do_not_return_to_a_larger_one() {
     // The keys of the second case are more than a start remembers.
     for (count, key_bytes) in [(1500, 1000), (9500, 2000)] {

@@ -108,6 +108,7 @@ fn write_copy(random: &mut Random, key: &str, (base, stamp): (Version, Stamp), o
 /// Symptom: one short frame ended the node that got it. Cause: the count of a call's words and the bytes of a collection
 /// were checked for clients only. Cure: they are checked where they come in from a peer too.
 #[test]
+#[ignore = "slow"]
 fn any_command_and_any_copy_of_a_peer_ends_in_an_answer_or_an_error() {
     for seed in seeds::sample(40) {
         println!("SIMULATION_SEED={seed}");

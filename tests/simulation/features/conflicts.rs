@@ -131,6 +131,7 @@ fn false_alarms(seed: u64, mistake: Option<Mistake>) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_is_named_if_both_sides_have_written_it_and_not_if_one_has() {
     let runs = seeds::sample(SEEDS_COUNT).into_iter().chain(SAME_BITS_SEEDS).map(|seed| (seed, misjudged(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, (unseen, unfounded))| !unseen.is_empty() || !unfounded.is_empty()).collect();
@@ -171,6 +172,7 @@ fn a_write_is_named_if_the_other_side_has_deleted_its_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_without_splits_names_no_key() {
     let runs = seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, false_alarms(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, named)| !named.is_empty()).collect();

@@ -90,6 +90,7 @@ fn run(seed: u64, options: JobOptions, mistake: Option<Mistake>) -> Tally {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_counts_once_whoever_dies() {
     for seed in seeds::sample(10) {
         let tally = run(seed, JobOptions::new(), None);

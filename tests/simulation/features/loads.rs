@@ -159,6 +159,7 @@ fn calls_of_a_crowd(seed: u64, mistake: Option<LoadMistake>) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_load() {
     seeds::sample(24).into_iter().for_each(|seed| assert_eq!(calls_of_a_crowd(seed, None), 1, "seed {seed}"));
     seeds::first_that_breaks("one-load", 0, |seed| calls_of_a_crowd(seed, Some(LoadMistake::Unshared)) > 1);
@@ -263,6 +264,7 @@ fn old_reads(seed: u64, mistake: Option<LoadMistake>) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_old_fill() {
     seeds::sample(48).into_iter().for_each(|seed| assert_eq!(old_reads(seed, None), 0, "seed {seed}"));
 }

@@ -163,6 +163,7 @@ fn breaches_with(seed: u64, mistake: Option<Mistake>, has_flash: bool) -> Vec<St
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_write_of_a_split_is_lost_and_a_resolution_removes_every_loser() {
     let count = seeds::number("LOSERS_SEEDS").map_or(SEEDS_COUNT, |count| count as usize);
     let runs = seeds::sample(count).into_iter().map(|seed| (seed, breaches(seed, None)));

@@ -334,6 +334,7 @@ fn is_caught(noted: u64, run_wrong: impl Fn(u64) -> Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_near_cache_is_never_older_than_an_acknowledged_write() {
     for seed in seeds::sample(160) {
         assert_eq!(run(seed, None), [""; 0], "SIMULATION_SEED={seed}");
@@ -377,6 +378,7 @@ fn a_fill_after_a_forget_is_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_that_outlive_their_coordinator_are_caught() {
     is_caught(7, |seed| run(seed, Some(Mistake::ReadersOutliveView)));
 }

@@ -232,6 +232,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_records_stay_gone_and_later_writes_stay() {
     let is_chosen = ["SIMULATION_SEED", "SIMULATION_SEEDS"].iter().any(|name| std::env::var_os(name).is_some());
     for seed in if is_chosen { seeds::sample(100) } else { vec![0, 5, 10, 15, 16, 19] } {

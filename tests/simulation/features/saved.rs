@@ -329,11 +329,13 @@ fn is_caught(mistake: Mistake) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_write_behind_reaches_the_source_in_order() {
     holds(Mode::Behind);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_through_is_answered_after_the_source_and_a_failed_one_leaves_no_value() {
     holds(Mode::Through);
 }

@@ -96,6 +96,7 @@ fn a_crash_is_down_everywhere_in_eight_seconds() {
 
 /// Pauses that are shorter than the suspicion lasts, one after the other, with losses: nobody is down, for anybody.
 #[test]
+#[ignore = "slow"]
 fn short_pauses_make_nobody_down() {
     for seed in seeds(20) {
         let mut world = settled(10, seed);

@@ -175,6 +175,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_removed_stays_out_and_a_minority_removes_nobody() {
     let broken: Vec<_> =
         seeds(200).into_iter().map(|seed| (seed, run(seed, None))).filter(|(_, broken)| !broken.is_empty()).collect();

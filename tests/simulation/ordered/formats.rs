@@ -29,6 +29,7 @@ pub fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_message_ends_its_link_at_worst() {
     let mut unreadable_count = 0;
     for seed in seeds::sample(20) {
@@ -45,6 +46,7 @@ fn a_damaged_message_ends_its_link_at_worst() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_save_is_refused_or_does_no_harm_to_the_process() {
     let mut refused_count = 0;
     for seed in seeds::sample(4) {

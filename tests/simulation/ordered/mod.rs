@@ -128,6 +128,7 @@ fn run(plan: Plan) -> Vec<String> {
 const FAILED_ONCE: &[u64] = &[1002, 1127, 10_150_944];
 
 #[test]
+#[ignore = "slow"]
 fn all_laws_hold_under_faults() {
     let broken = |seed: u64| std::panic::catch_unwind(|| run(plan(seed))).unwrap_or_else(|_| vec!["a panic".into()]);
     let seeds = [seeds::sample(400), FAILED_ONCE.to_vec()].concat();

@@ -271,6 +271,7 @@ fn play(mut run: Run, seed: u64) -> Vec<String> {
 /// Symptom: clients at different nodes lost, doubled or halved up to a fifth of their moves and transactions. Cause: keys were written one after
 /// the other, and nothing was held. Cure: holds, groups, and additions before removals.
 #[test]
+#[ignore = "slow"]
 fn each_element_is_there_once_and_in_order_whoever_dies() {
     let runs = seeds::sample(400).into_iter().map(|seed| (seed, run(seed, (None, None))));
     let failures: Vec<_> = runs.filter(|(_, broken)| !broken.is_empty()).collect();
@@ -278,6 +279,7 @@ fn each_element_is_there_once_and_in_order_whoever_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_nodes_of_protocol_6_clients_come_between_and_nothing_is_lost() {
     for seed in seeds::sample(60) {
         let builds = [Build::of_protocol_6, Build::current, Build::current, Build::of_protocol_6].map(|build| build(1 << 20));

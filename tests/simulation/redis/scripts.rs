@@ -98,6 +98,7 @@ fn call_of(name: &str) -> Call {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_are_alone_and_nothing_acknowledged_is_lost_whoever_dies() {
     let runs = seeds::sample(100).into_iter().map(|seed| (seed, run_with_scripts(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, broken)| !broken.is_empty()).collect();

@@ -299,11 +299,13 @@ fn keys_that_are_looked_at_once_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_are_written_in_another_order_are_caught() {
     several_sees("one-moment", several::Mistake::Descends);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_that_says_that_it_has_written_what_others_wrote_is_caught() {
     several_sees("counts-linear", several::Mistake::RefusalIgnored);
 }

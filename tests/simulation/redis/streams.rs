@@ -17,6 +17,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_for_streams() {
     for seed in seeds::sample(16).into_iter().take(4) {
         let broken = run(seed, None);

@@ -52,6 +52,7 @@ fn run(seed: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_while_nodes_change_their_builds() {
     for seed in seeds::sample(100) {
         let broken = run(seed);

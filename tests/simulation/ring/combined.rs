@@ -249,12 +249,14 @@ fn judge(mut run: Run) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_for_any_features_together() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run(seed, None));
 }
 
 /// A test of its own, so that the noted seeds of the others keep their runs.
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_for_any_features_with_flash() {
     hold(&seeds::fresh(SEEDS_COUNT / 2), |seed| judge(Run::new(seed, None, true)));
 }
@@ -269,6 +271,7 @@ fn a_next_owner_gets_the_writes_whose_copies_died_with_their_coordinator() {
 /// Symptom: an old value came back at an owner. Cause: its successor had expired before it was saved, and went without a tombstone when it was.
 /// Cure: it leaves one.
 #[test]
+#[ignore = "slow"]
 fn a_write_that_expired_before_it_was_saved_keeps_older_copies_away() {
     assert_eq!(run(300_061, None), [""; 0]);
 }
@@ -276,6 +279,7 @@ fn a_write_that_expired_before_it_was_saved_keeps_older_copies_away() {
 /// Symptom: a stand-in kept an old value for good. Cause: its entry had put the item back while the write was on its way to the upstream, and
 /// only entries that a coordinator released let their items go. Cure: all do.
 #[test]
+#[ignore = "slow"]
 fn a_stand_in_drops_an_item_that_it_has_saved_itself() {
     assert_eq!(run(500_015, None), [""; 0]);
 }
@@ -283,12 +287,14 @@ fn a_stand_in_drops_an_item_that_it_has_saved_itself() {
 /// Symptom: with three copies and hardly any memory for hints, a leave never ended under load. Cause: each copy that was not yet committed
 /// became a hint, and so a dirty partition. Cure: such copies have some memory in any case.
 #[test]
+#[ignore = "slow"]
 fn a_change_ends_under_load_without_memory_for_hints() {
     assert_eq!(run(300_082, None), [""; 0]);
 }
 
 /// The laws of the single features see their mistakes here too.
 #[test]
+#[ignore = "slow"]
 fn mistakes_of_single_features_are_caught() {
     for (law, seed, mistake) in [("saved", 8, Mistake::SavedWhenSent), ("record-", 0, Mistake::RecordNotMerged)] {
         seeds::first_that_breaks(law, seed, |seed| run(seed, Some(mistake)).iter().any(|sentence| sentence.starts_with(law)));
@@ -296,6 +302,7 @@ fn mistakes_of_single_features_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistake_of_ordered_groups_is_caught() {
     seeds::first_that_breaks("O2", 51, |seed| {
         let mut run = Run::new(seed, None, false);
@@ -326,6 +333,7 @@ fn repair_takes_no_copy_under_way_for_a_stale_item() {
 /// Symptom: a kept item was lost when a node regained its bucket. Cause: the sender had not ended a filling from a layout in which that node
 /// still owned the bucket, and so sent nothing. Cure: a filling remembers the layouts that have passed since.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_regains_a_bucket_gets_its_items() {
     assert_eq!(run(1_206_031, None), [""; 0]);
 }

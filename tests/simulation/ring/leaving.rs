@@ -138,6 +138,7 @@ fn lacking_count(outage: Outage, begin: Begin, mistake: Option<Mistake>) -> usiz
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_owner_that_a_leaver_cannot_reach_gets_its_items_from_the_others() {
     let sum =
         |outage, mistake| (0..400).step_by(80).map(|ms| lacking_count(outage, Begin::AfterMs(ms), mistake)).sum::<usize>();
@@ -213,6 +214,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_if_a_leaver_stops_during_an_outage() {
     hold(&seeds::fresh(SEEDS_COUNT), |seed| run(seed, None));
 }

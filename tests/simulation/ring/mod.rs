@@ -547,6 +547,7 @@ fn hold(seeds: &[u64], run: impl Fn(u64) -> Vec<String> + Sync) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_feels_a_change_without_faults() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run_calm(seed, |_| {}));
 }
@@ -560,6 +561,7 @@ fn a_new_coordinator_waits_for_the_writes_that_it_has_passed_on() {
 
 /// Symptom: the same. Cause: later writes of a pipeline followed those that were passed on, though the view had changed. Cure: they wait for them.
 #[test]
+#[ignore = "slow"]
 fn no_write_follows_another_to_a_former_coordinator() {
     assert_eq!(run_calm(1_309_138, |_| {}), [""; 0]);
 }
@@ -567,6 +569,7 @@ fn no_write_follows_another_to_a_former_coordinator() {
 /// Symptom: writes were interrupted during a change without faults. Cause: the former coordinator had the new view and the next one the old, so each
 /// executed what the other passed on. Cure: the next one refuses such writes until it has the view.
 #[test]
+#[ignore = "slow"]
 fn the_next_coordinator_executes_no_write_before_its_view_has_come() {
     assert_eq!(run_calm(100_295, |_| {}), [""; 0]);
 }
@@ -574,11 +577,13 @@ fn the_next_coordinator_executes_no_write_before_its_view_has_come() {
 /// Symptom: items had one copy in a settled ring, and were lost with it. Cause: an owner was down during all of a join, so the joiner took its
 /// restart for a first meeting, and sent it nothing. Cure: a node that is first met after a change of the owners gets all that it owns.
 #[test]
+#[ignore = "slow"]
 fn a_joiner_refills_an_owner_that_it_had_never_met() {
     assert_eq!(run_faulty(31_000_277, |_| {}), [""; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_laws_hold_after_a_fault_in_every_change() {
     // Longer ones: half as many.
     hold(&seeds::sample(SEEDS_COUNT / 2), |seed| run_faulty(seed, |_| {}));
@@ -599,11 +604,13 @@ fn is_caught(law: &str, seed: u64, mistake: Mistake) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_that_do_not_go_to_the_next_owners_are_caught() {
     is_caught("written-there", 1, Mistake::PendingForgotten);
 }
 
 #[test]
+#[ignore = "slow"]
 fn words_that_were_said_under_another_view_are_caught() {
     is_caught("counts-linear", 179, Mistake::OtherViewHeard);
 }

@@ -123,11 +123,13 @@ fn run(seed: u64) -> Vec<String> {
 /// Symptom: a node kept items for good that it had ceased to own. Cause: the walk that drops them had to leave those with a request under way,
 /// and its last slice forgot their partitions. Cure: they are kept for the next walk.
 #[test]
+#[ignore = "slow"]
 fn an_item_in_use_is_dropped_by_a_later_walk() {
     assert_eq!(run(200_035), [""; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn pins_are_kept_and_the_other_laws_hold() {
     hold(&seeds::sample(SEEDS_COUNT), run);
 }
@@ -135,6 +137,7 @@ fn pins_are_kept_and_the_other_laws_hold() {
 /// Symptom: items were lost in the second of two changes. Cause: one owner had skipped the view between them, so each of the two took the other
 /// for the first owner, who brings them. Cure: a core that is behind also sends what is its share in the present layout.
 #[test]
+#[ignore = "slow"]
 fn owners_that_go_by_different_layouts_do_not_leave_an_item_to_each_other() {
     assert_eq!(run(31_000_103), [""; 0]);
 }

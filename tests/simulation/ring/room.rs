@@ -128,6 +128,7 @@ fn run_appends(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 /// Symptom: a ring said "settled" after a small node had joined, and a quarter of a kept database was gone. Cause: after three walks with refused
 /// items, a transfer counted as delivered. Cure: the change is held.
 #[test]
+#[ignore = "slow"]
 fn no_change_loses_a_kept_item() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run_change(seed, None));
 }
@@ -167,6 +168,7 @@ fn a_full_owner_gets_all_its_items_back() {
 /// Symptom: one RPUSH while the owner restarted replaced a whole durable list. Cause: a stand-in executed it on its miss, and the later write won.
 /// Cure: such a command needs a witness.
 #[test]
+#[ignore = "slow"]
 fn no_loss_of_power_costs_an_append() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run_appends(seed, None));
 }

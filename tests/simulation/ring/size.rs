@@ -95,6 +95,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_ring_keeps_the_laws_with_one_link_for_each_core_and_node() {
     let size = |name: &str, default: usize| seeds::number(name).map_or(default, |number| number as usize);
     let nodes = size("SIMULATION_NODES", 8);

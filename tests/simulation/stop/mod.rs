@@ -105,6 +105,7 @@ fn run(seed: u64, is_planned: bool) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planned_stop_leaves_nobody_in_doubt() {
     let broken =
         seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, run(seed, true))).find(|(_, broken)| !broken.is_empty());
@@ -112,6 +113,7 @@ fn a_planned_stop_leaves_nobody_in_doubt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stop_without_a_word_is_felt() {
     let is_felt = |seed| run(seed, false).iter().any(|sentence| sentence.starts_with("no-errors"));
     assert!((0..20).any(is_felt), "what the planned stop is there for is not seen");

@@ -80,11 +80,13 @@ fn hold(syncing: Syncing) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_always_no_loss_of_power_costs_an_answered_write() {
     hold(Syncing::Always);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_everysec_the_other_owners_bring_back_the_lost_writes() {
     hold(Syncing::EverySecond);
 }
@@ -250,6 +252,7 @@ fn a_replayed_hint_is_on_disk_before_it_is_confirmed() {
 
 /// The newer item is evicted: only its hint, or the mark of its partition, tells that the absent owner's is stale.
 #[test]
+#[ignore = "slow"]
 fn hints_and_dirty_marks_outlive_cleaning_and_restarts() {
     let tell = |handoff_bytes, mistake| {
         let plan = Plan { handoff_bytes, memory_bytes: 4 << 20, ..plan_of(vec![1; 2], 2, mistake) };

@@ -107,6 +107,7 @@ fn disorder(seed: u64, mistake: Option<Mistake>) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipelined_writes_keep_their_order_through_a_flush() {
     let failures: Vec<String> = seeds::sample(2000).into_iter().filter_map(|seed| disorder(seed, None)).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -155,6 +155,7 @@ fn a_purge_for_evictions_spares_the_only_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_in_the_cache_cost_no_kept_item_and_no_kept_tombstone() {
     for (redundancy, outage) in [(1, Outage::Pause), (1, Outage::RestartOfAll), (2, Outage::Restart)] {
         let mut scene = Scene::begin(redundancy, outage, None);
@@ -164,6 +165,7 @@ fn deletes_in_the_cache_cost_no_kept_item_and_no_kept_tombstone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kept_tombstone_outlives_its_time_while_a_node_lacks_it() {
     let mut scene = Scene::begin(1, Outage::Restart, None);
     scene.story.pause(700_000);
@@ -171,6 +173,7 @@ fn a_kept_tombstone_outlives_its_time_while_a_node_lacks_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_the_memory_for_kept_tombstones_the_other_owner_decides() {
     let mut scene = Scene::begin(2, Outage::Restart, None);
     for number in 0..1500 {

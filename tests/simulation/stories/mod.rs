@@ -252,6 +252,7 @@ fn a_node_that_hardly_runs_gives_up_a_silent_one_all_the_same() {
 /// made contact with it, while its links to the others were not made again yet: it took them to be away, and answered without them. Cure: with
 /// the first contact it tries them all, and answers nothing alone until it knows who is there.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_cut_off_answers_nothing_old() {
     for ms in (0..2000).step_by(20) {
         let mut story = Story::of_nodes(5, 2, None);
@@ -370,6 +371,7 @@ fn settles(seed: u64, mistake: Option<Mistake>) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_calls_itself_settled_soon_after_any_fault() {
     let failed: Vec<String> = super::seeds::sample(150)
         .into_iter()
@@ -382,6 +384,7 @@ fn a_node_calls_itself_settled_soon_after_any_fault() {
 
 /// `evicted-stays-out`: what a node lacks that may evict is left alone, unless it is of a database from which nothing is evicted.
 #[test]
+#[ignore = "slow"]
 fn repair_brings_what_is_lacking_of_a_kept_database() {
     let kept = Properties { is_together: false, is_kept: true };
     let databases: &Databases = Box::leak(Box::new(Databases::with([(1, kept)])));

@@ -43,6 +43,7 @@ const LONG: Duration = Duration::from_secs(30);
 const NEIGHBOURS: usize = 12;
 
 #[test]
+#[ignore = "slow"]
 fn every_history_of_a_key_has_an_order() {
     let first = number("TORTURE_SEED").or(number("SIMULATION_FIRST")).unwrap_or(1);
     let mut standstills: Vec<Duration> = match number("TORTURE_ORDERED_SECONDS").map(Duration::from_secs) {

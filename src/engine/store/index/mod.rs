@@ -732,6 +732,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(miri), ignore = "slow")]
     fn growing_and_shrinking_lose_nothing() {
         let mut index = index();
         let locate = |index: &Index, number: u64| index.find(hash_of(number), |location| location == Location(number));

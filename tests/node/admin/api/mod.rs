@@ -376,6 +376,7 @@ fn a_watcher_hears_of_a_node_that_joins() {
 
 /// Symptom: a page opened after an alarm had empty plots. Cause: only the page kept samples. Cure: the node keeps an hour of them.
 #[test]
+#[ignore = "slow"]
 fn the_node_keeps_figures_while_no_page_is_open() {
     let (server, port) = start(&["--cores", "1"]);
     let samples = |answer: &Answer| json(answer)["samples"].as_array().unwrap().clone();

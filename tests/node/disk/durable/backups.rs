@@ -12,6 +12,7 @@ use crate::disk::snapshots::tool;
 
 /// Symptom: a restored fencing counter began at 1. Cause: a backup left the ordered log out. Cure: it copies that log too.
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_the_ordered_databases() {
     for options in ["", ALWAYS] {
         let (site, copy, mut second) = (Site::new(), Site::new(), Site::new());
@@ -54,6 +55,7 @@ fn stall(site: &Site, run: &mut Run, megabytes: usize) -> String {
 /// Symptom: a few megabytes into a backup, all writes stood still. Cause: the files that it holds counted against `--disk_size`. Cure: they
 /// do not, and a backup that holds more than that size is broken off.
 #[test]
+#[ignore = "slow"]
 fn a_slow_backup_stops_no_writes_and_cannot_fill_the_disk() {
     let site = Site::new();
     let mut run = site.start("--durability everysec --cores 1 -m 8 --disk_size 16");

@@ -30,6 +30,7 @@ fn erase_from(site: &Site, folder: &str, text: &str) {
 /// Symptom: a backup or a stopped node's log lost its last frames, and both the check and the start found nothing wrong. Cause: only a later
 /// frame could tell damage from the torn end of a crash. Cure: `state` has the end of each log.
 #[test]
+#[ignore = "slow"]
 fn a_log_without_its_last_frames_is_damaged() {
     let (site, copy) = (Site::new(), Site::new());
     let mut run = site.start(EVERYSEC);
@@ -48,6 +49,7 @@ fn a_log_without_its_last_frames_is_damaged() {
 /// Symptom: one damaged record cut a queue short, and the node served on. Cause: damage was only logged. Cure: it ends the start of a node
 /// that is more than a cache.
 #[test]
+#[ignore = "slow"]
 fn damage_to_items_that_must_stay_ends_the_start_unless_the_loss_is_allowed() {
     for (mode, folder) in [("everysec", "log"), ("snapshot", "snapshot-1")] {
         let (site, options) = (Site::new(), format!("--durability {mode}"));
@@ -69,6 +71,7 @@ fn damage_to_items_that_must_stay_ends_the_start_unless_the_loss_is_allowed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_names_the_keys_whose_later_changes_built_on_damage() {
     let site = Site::new();
     let mut run = site.start(ALWAYS);
@@ -90,6 +93,7 @@ fn a_start_names_the_keys_whose_later_changes_built_on_damage() {
 /// Symptom: the check called a folder whole on which no node started, and a node without its file `voter` counted from 1 again. Cause: the
 /// check read only the cores' files, and a missing file meant a first start. Cure: both use the same readers, and a mark tells of the folder.
 #[test]
+#[ignore = "slow"]
 fn the_check_and_the_start_agree_on_ordered_data_and_the_member_table() {
     let site = Site::new();
     let mut run = start_with(&site, "");

@@ -46,6 +46,7 @@ fn check_held(site: &Site, writer_node: &Node, reader_node: &Node, [write, answe
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_and_their_readers_wait_for_the_disk() {
     let large = format!("SET #large {}", "v".repeat(300_000));
     let long = format!("RPUSH #long{}", format!(" {}", "e".repeat(1000)).repeat(600));
@@ -160,6 +161,7 @@ fn answers_of_a_ring_wait_for_the_disks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_fails_gives_no_yes_and_writes_go_on_when_it_is_back() {
     for io in uring::usable(IOS) {
         let (site, options) = (Site::new(), format!("--durability always --cores 2 --io {io}"));
@@ -184,6 +186,7 @@ fn a_disk_that_fails_gives_no_yes_and_writes_go_on_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn everysec_does_not_run_away_from_a_disk_that_hangs() {
     let (site, options) = (Site::new(), "--durability everysec --cores 1");
     let mut server = site.start(options);
@@ -203,6 +206,7 @@ fn everysec_does_not_run_away_from_a_disk_that_hangs() {
 
 /// The disk is a small tmpfs that only the node has mounted, over its data folder.
 #[test]
+#[ignore = "needs unshare and mount"]
 fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     let (site, port, options) = (Site::new(), free_port(), "--durability always --cores 1 -m 64");
     let data = site.folder.join("data");

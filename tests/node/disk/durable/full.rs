@@ -48,6 +48,7 @@ fn fill(run: &Run, value: &str) -> usize {
 /// Symptom: a full disk refused deletes and backups, and after a restart there was no node. Cause: a delete needs a record, and a start a new
 /// file. Cure: a reserve of space, and a start in the state "writes refused".
 #[test]
+#[ignore = "needs unshare and mount"]
 fn a_full_disk_is_emptied_by_deletes_also_after_a_restart() {
     for mode in ["always", "everysec"] {
         let (mut site, copy, options) = (Site::new(), Site::new(), format!("{OPTIONS} --durability {mode}"));
@@ -78,6 +79,7 @@ fn a_full_disk_is_emptied_by_deletes_also_after_a_restart() {
 /// Symptom: right after such a start, `log_state` was `ok` while writes were refused. Cause: only the keeper's next look told of the spent
 /// reserve. Cure: each core tells of its own refusal.
 #[test]
+#[ignore = "needs unshare and mount"]
 fn a_node_starts_without_one_free_block() {
     let (mut site, options) = (Site::new(), format!("{OPTIONS} {ORDERED} --durability always"));
     let Some(_disk) = SmallDisk::mount(&mut site, 32) else {
@@ -109,6 +111,7 @@ fn a_node_starts_without_one_free_block() {
 
 /// Symptom: on a full disk, a lone node served no ordered key. Cause: even a read needs the entry with which a leader begins. Cure: a reserve.
 #[test]
+#[ignore = "needs unshare and mount"]
 fn ordered_keys_are_read_and_deleted_on_a_full_disk_also_after_a_restart() {
     let (mut site, options) = (Site::new(), format!("--cores 1 -m 16 {ORDERED} --ordered_memory 48"));
     let Some(_disk) = SmallDisk::mount(&mut site, 96) else {

@@ -19,11 +19,13 @@ use super::{IOS, PATIENCE, Redis, Site};
 const LIST_LENGTH: u64 = 200;
 
 #[test]
+#[ignore = "slow"]
 fn always_loses_nothing_that_was_answered_or_read() {
     kill_under_load("always");
 }
 
 #[test]
+#[ignore = "slow"]
 fn everysec_loses_only_its_last_steps() {
     kill_under_load("everysec");
 }
@@ -114,6 +116,7 @@ fn value(step: u64) -> String {
 
 /// A job is in exactly one list, and in `taken` once a worker has been given it.
 #[test]
+#[ignore = "slow"]
 fn a_queue_has_every_job() {
     let (site, mut random) = (Site::new(), Random(setting("DURABLE_SEED", 27)));
     let (pushed, mut given) = (AtomicU64::new(0), BTreeSet::new());

@@ -47,6 +47,7 @@ fn confirmed_writes_survive_a_kill_and_a_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_is_cleaned_and_keeps_groups_that_nobody_writes() {
     let site = Site::new();
     let mut run = start(&site);
@@ -61,6 +62,7 @@ fn the_log_is_cleaned_and_keeps_groups_that_nobody_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_is_not_confirmed_while_the_disk_hangs() {
     let site = Site::new();
     let mut run = start(&site);

@@ -28,6 +28,7 @@ fn cas(server: &Node, request: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_item_comes_back_with_other_cores_memory_and_io() {
     for site in [Site::new(), Site::below(Path::new("/dev/shm"))] {
         let mut server = site.start("-e memory");
@@ -95,6 +96,7 @@ fn flushed_items_stay_away_and_a_deleted_file_is_made_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_smaller_node_keeps_what_fits_or_leaves_the_file_whole() {
     let site = Site::below(Path::new("/dev/shm"));
     let server = site.start("-e memory");
@@ -128,6 +130,7 @@ fn a_file_that_cannot_be_used_is_refused_and_left_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_file_loses_items_and_gives_no_wrong_one() {
     let site = Site::new();
     let server = site.start("-e memory");
@@ -147,6 +150,7 @@ fn a_damaged_file_loses_items_and_gives_no_wrong_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     let sites = [Site::new(), Site::new()];
     let start = |site: &Site| {

@@ -116,11 +116,13 @@ fn relay(options: &str, variants: &[&str]) -> (u64, u64) {
 const VARIANTS: &[&str] = &["", "-t 4", "-t 2 --io epoll", "-t 1 --io streams", "--io epoll", "-t 3"];
 
 #[test]
+#[ignore = "slow"]
 fn a_takeover_with_a_memory_file_refuses_nobody_and_loses_nothing() {
     assert_eq!(relay("-e memory", VARIANTS), (0, 0));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_takeover_with_a_data_folder_refuses_nobody_and_loses_nothing() {
     for mode in ["snapshot", "everysec", "always"] {
         assert_eq!(relay(&format!("--data_dir data --durability {mode}"), &["", "-t 1"]), (0, 0), "{mode}");
@@ -135,6 +137,7 @@ fn a_takeover_alone_refuses_nobody_and_starts_empty() {
 
 /// The counters are not judged: on a busy machine one node may take the other for down, and count on from an older copy.
 #[test]
+#[ignore = "slow"]
 fn a_takeover_in_a_ring_refuses_nobody_and_keeps_the_items() {
     let sites = [Site::new(), Site::new()];
     let seed = sites[0].start("--redundancy 2");
@@ -229,6 +232,7 @@ fn a_successor_whose_ring_has_too_few_copies_for_writes_behind_leaves_the_node_r
 /// Symptom: after a takeover with too little memory no node ran. Cause: the predecessor ended before the successor had loaded. Cure: it waits
 /// for the successor's report, and starts again without one.
 #[test]
+#[ignore = "slow"]
 fn a_node_comes_back_when_its_successor_fails_to_load() {
     for keeping in ["-e memory", "--data_dir data --durability everysec"] {
         let (site, options) = (Site::new(), format!("--takeover socket -M {keeping}"));

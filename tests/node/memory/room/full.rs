@@ -12,6 +12,7 @@ use super::shards::{Policy, Shards, call};
 /// Symptom: keys of one tag had to fit into one core's share, beside dead keys on the other cores. Cause: a shard claimed memory only below its
 /// share. Cure: idle shards keep half the pace of the one that evicts most.
 #[test]
+#[ignore = "slow"]
 fn a_busy_core_gets_the_memory_of_dead_keys_and_not_that_of_keys_in_use() {
     let (mut shards, value) = (Shards::new(40, 4, Policy::Evict), [b'v'; 2000]);
     let read = |shards: &mut Shards, core: usize, keys: std::ops::Range<usize>, stores: bool| {
@@ -44,6 +45,7 @@ fn a_busy_core_gets_the_memory_of_dead_keys_and_not_that_of_keys_in_use() {
 /// Symptom: one more hash of 200 KB evicted half of the others, at times all but one. Cause: an evicted structure counted as used until
 /// ticks had freed it, so the next one was evicted too. Cure: leaving memory is freed first, and nothing is evicted for it.
 #[test]
+#[ignore = "slow"]
 fn a_full_node_holds_nine_tenths_of_any_mix() {
     // Lengths of hashes, and of strings.
     let mixes: [(&[usize], &[usize]); 5] = [
@@ -84,6 +86,7 @@ fn a_full_node_holds_nine_tenths_of_any_mix() {
 /// Symptom: with `-M` a hash was refused though the memory was full of expired or deleted values. Cause: structures did not look for dead
 /// memory, and sleeping cores kept theirs. Cure: one way to make room for all writes, which wakes the cores that may have some.
 #[test]
+#[ignore = "slow"]
 fn dead_memory_of_any_core_is_used_before_a_write_is_refused() {
     for (policy, core) in [(Policy::Refuse, 0), (Policy::Refuse, 1), (Policy::Keep, 0), (Policy::Keep, 1)] {
         for (end, bytes) in

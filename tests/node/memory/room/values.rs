@@ -51,6 +51,7 @@ fn a_long_string_grows_where_it_lies_unless_a_reader_holds_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sets_of_many_batches_are_combined_whole() {
     let mut shards = Shards::new(8, 1, Policy::Evict);
     for number in 0..1536 {

@@ -18,6 +18,7 @@ use crate::process::output_of;
 /// Symptom: in a container no DNS name resolved, a node with `--data_dir` did not start, and `shutdown` did nothing. Cause: the profile
 /// lacked `sendmmsg`, `mkdir`, `fsync` and `kill`. Cure: it has them.
 #[test]
+#[ignore = "needs root"]
 fn under_the_profile_nodes_join_by_name_keep_their_table_and_shut_down() {
     inside("names", |namespace| {
         namespace.raise_loopback();
@@ -42,6 +43,7 @@ fn under_the_profile_nodes_join_by_name_keep_their_table_and_shut_down() {
 /// Symptom: a node did not start without loopback, or with `--port 11280`. Cause: the default admin address was given up only where another
 /// process had it. Cure: it is given up for any reason.
 #[test]
+#[ignore = "needs root"]
 fn the_default_admin_address_never_prevents_a_start() {
     inside("admin", |namespace| {
         let node = |words: &[&str]| {
@@ -67,6 +69,7 @@ fn the_default_admin_address_never_prevents_a_start() {
 /// Symptom: `docker run --cpus 2` on 64 CPUs started 64 pinned cores, and INFO showed the host's memory. Cause: only the affinity mask and
 /// `/proc/meminfo` were read. Cure: the cgroup's limits count too.
 #[test]
+#[ignore = "needs root"]
 fn cores_and_memory_are_those_of_the_cgroup() {
     inside("quota", |namespace| {
         namespace.raise_loopback();
@@ -89,6 +92,7 @@ fn cores_and_memory_are_those_of_the_cgroup() {
 /// Symptom: in a ring far fewer clients than `--conn_limit` got in. Cause: the limit on open files was raised for clients alone, and links
 /// took their places. Cure: it is raised with each view.
 #[test]
+#[ignore = "needs prlimit"]
 fn a_node_that_is_joined_has_descriptors_for_its_links() {
     let port = free_port();
     let node = command(port, &["--cores", "2", "--conn_limit", "100"]);

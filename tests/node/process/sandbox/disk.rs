@@ -40,6 +40,7 @@ fn under_the_profile_items_are_kept_and_taken_over() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_daemon_of_another_user_gets_its_folder_and_keeps_the_lock() {
     inside("user", |namespace| {
         namespace.raise_loopback();
@@ -60,6 +61,7 @@ fn a_daemon_of_another_user_gets_its_folder_and_keeps_the_lock() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_memory_file_that_does_not_fit_is_a_failed_stop_and_an_empty_start() {
     inside("small", |namespace| {
         namespace.raise_loopback();

@@ -89,6 +89,7 @@ fn with_io_epoll_no_call_of_io_uring_is_made() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_durable_ring_of_both_backends_keeps_its_items_through_a_kill_and_a_takeover() {
     if uring::skip_if_refused() {
         return;

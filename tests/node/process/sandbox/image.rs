@@ -12,16 +12,19 @@ use super::epoll::as_in_docker;
 use super::namespace::inside;
 
 #[test]
+#[ignore = "needs root and PyYAML"]
 fn the_layer_of_the_dependencies_outlasts_changes_of_the_sources() {
     check("outline");
 }
 
 #[test]
+#[ignore = "needs root and PyYAML"]
 fn the_image_runs_a_healthy_node_as_its_user() {
     check("node");
 }
 
 #[test]
+#[ignore = "needs root and PyYAML"]
 fn the_ring_of_the_compose_file_survives_a_kill_and_a_restart() {
     check("ring");
 }

@@ -7,6 +7,7 @@ use super::namespace::inside;
 use crate::options::manifests::log_of;
 
 #[test]
+#[ignore = "needs root"]
 fn a_share_is_of_the_containers_limit_or_else_of_the_machine() {
     inside("share", |namespace| {
         namespace.raise_loopback();
@@ -23,6 +24,7 @@ fn a_share_is_of_the_containers_limit_or_else_of_the_machine() {
 /// Symptom: `-m 4g` in a container of 256 MiB started without a word, and was killed when it filled. Cause: nothing compared the two.
 /// Cure: the start does.
 #[test]
+#[ignore = "needs root"]
 fn a_budget_that_cannot_fit_gets_one_warning() {
     inside("excess", |namespace| {
         namespace.raise_loopback();

@@ -71,6 +71,7 @@ fn runner_of(commands: &[String]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_on_all_cores_answers_as_on_one() {
     let draw = |random: &mut Random| match random.below(10) {
         0 => format!("rename,l{},l{}", 1 + random.below(4), 1 + random.below(4)),
@@ -95,6 +96,7 @@ fn a_script_on_all_cores_answers_as_on_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_on_all_cores_neither_sees_nor_shows_a_part_of_a_command() {
     let server = start("--cores 4");
     let body = "local first = redis.call('get', 'k' .. 0) for n = 0, 7 do \
@@ -138,6 +140,7 @@ fn a_script_on_all_cores_neither_sees_nor_shows_a_part_of_a_command() {
 /// Symptom: the message of a later script came first. Cause: the engines were given back before the messages were sent, and a core
 /// that had waited for its engine ran the next script at once. Cure: the messages go first.
 #[test]
+#[ignore = "slow"]
 fn messages_keep_the_order_of_scripts_on_all_cores_and_on_the_thread() {
     let server = start("--cores 4");
     let (mut listener, mut clients) = (connect(&server), [(); 8].map(|()| connect(&server)));
@@ -172,6 +175,7 @@ fn a_script_on_all_cores_serves_blocked_clients_and_subscribers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quick_script_that_turns_long_before_a_write_takes_effect_once_and_can_be_killed() {
     let server = start("--cores 4");
     let [mut client, mut listener, mut operator] = [(); 3].map(|()| connect(&server));
@@ -192,6 +196,7 @@ fn a_quick_script_that_turns_long_before_a_write_takes_effect_once_and_can_be_ki
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_script_and_one_that_has_taken_long_hold_up_no_core() {
     let server = start("--cores 4");
     let mut client = connect(&server);

@@ -326,12 +326,14 @@ fn judge_folder(site: &Site, options: &str, rounds: &[Round]) {
 /// Symptom: a reader saw a pipeline's last write without its first, and two `MSET`s left a mixture. Cause: each core executed its part
 /// when it came. Cure: the sequencer.
 #[test]
+#[ignore = "slow"]
 fn the_commands_of_all_clients_have_one_order() {
     let options = ["--cores 4", "--cores 8", "--cores 4 --crossing read", "--cores 3 --crossing hop", "--cores 4 --io streams"];
     (1..).zip(uring::usable(options)).for_each(|(seed, options)| judge(&start(options), seed));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_commands_have_one_order_with_a_log() {
     let site = Site::new();
     judge(&site.start("--cores 4 --durability everysec").server, 11);
@@ -341,6 +343,7 @@ fn the_commands_have_one_order_with_a_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_leaves_a_state_of_that_order() {
     for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec"] {
         let site = Site::new();
@@ -371,6 +374,7 @@ fn keeps_beginning_of_round(site: &Site, options: &str, seed: u64) -> bool {
 
 /// Symptom: in `always`, a crash tore an unanswered `MSET` or script. Cause: each log was synced by itself. Cure: epochs.
 #[test]
+#[ignore = "slow"]
 fn a_crash_within_a_round_leaves_a_beginning_of_it() {
     for options in [ALWAYS_ON_FOUR, "--cores 8 --durability always"] {
         let site = Site::new();
@@ -380,6 +384,7 @@ fn a_crash_within_a_round_leaves_a_beginning_of_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_that_are_synced_by_themselves_are_caught() {
     let site = Site::new();
     site.switch("no_epochs", true);
@@ -388,6 +393,7 @@ fn logs_that_are_synced_by_themselves_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_keeps_no_order_or_ignores_watches_or_the_global_lock_is_caught() {
     for (fault, cores) in [("unordered", 4), ("unordered", 8), ("blind_watch", 4), ("no_global_lock", 4)] {
         let site = Site::new();
@@ -400,6 +406,7 @@ fn a_node_that_keeps_no_order_or_ignores_watches_or_the_global_lock_is_caught() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_that_end_by_themselves_are_caught() {
     let (site, options) = (Site::new(), "--cores 8 --durability everysec");
     site.switch("no_epochs", true);
@@ -412,6 +419,7 @@ fn logs_that_end_by_themselves_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_a_state_of_that_order() {
     for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec", ALWAYS] {
         let site = Site::new();

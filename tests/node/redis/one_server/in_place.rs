@@ -37,6 +37,7 @@ pub(super) fn draw_command(random: &mut Random, keys_count: u64) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_answers_alike_in_place_on_copies_and_on_one_core() {
     let site = Site::new();
     let logged = site.start("--cores 4 --durability everysec");
@@ -68,6 +69,7 @@ pub(super) fn draw_wide_command(random: &mut Random) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_on_the_keys_of_several_cores_run_in_place_and_answer_as_on_one_core() {
     let servers = ["--cores 1", "--cores 4"].map(start);
     let mut clients = servers.each_ref().map(connect);

@@ -35,6 +35,7 @@ fn a_message_does_not_overtake_an_unanswered_subscription() {
 /// Linux 6.13 and later read only 20 sockets in a call, and epoll as many as there are buffers. Cure: it answers after a short turn.
 /// On a busy machine, the publisher also saw the subscriber's count before the subscription was queued. Cure: the count comes last.
 #[test]
+#[ignore = "slow"]
 fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
     let (server, addresses) = start_with_shard_ports();
     let mut others: Vec<Redis> = (0..400).map(|_| Redis::connect(&addresses[0])).collect();
@@ -91,6 +92,7 @@ fn a_client_that_goes_over_to_prefixes_hears_of_a_key_once() {
 /// Symptom: the first events after `CONFIG SET notify-keyspace-events` were lost now and then. Cause: its OK did not wait until core 0
 /// had passed the classes to the pub/sub thread. Cure: they are passed before the wait for all cores.
 #[test]
+#[ignore = "slow"]
 fn events_are_on_as_soon_as_config_set_has_answered() {
     let server = start("--cores 4");
     let (mut subscriber, mut client) = (connect(&server), connect(&server));

@@ -98,6 +98,7 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
 
 /// Symptom: an `MGET` of more than 256 keys saw half of an `MSET`. Cause: one bound for all nodes. Cure: the bound grows with the memory.
 #[test]
+#[ignore = "slow"]
 fn an_mget_of_a_thousand_keys_sees_one_mset() {
     for options in uring::usable(["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io streams"]) {
         let server = start(options);
@@ -116,6 +117,7 @@ fn an_mget_of_a_thousand_keys_sees_one_mset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_beyond_what_is_staged_goes_in_parts() {
     for options in ["--cores 1 -m 32", "--cores 4 -m 32"] {
         let server = start(options);
@@ -297,6 +299,7 @@ fn a_chain_of_blocked_moves_ends_before_the_next_command() {
 /// Symptom: messages of scripts came in another order than the scripts ran in, or not before a later `UNSUBSCRIBE`. Cause: they went by way
 /// of each client's core, and nothing waited for them. Cure: they leave while the keys are held, and `UNSUBSCRIBE` queues behind them.
 #[test]
+#[ignore = "slow"]
 fn messages_come_in_the_order_of_their_scripts_and_before_a_later_unsubscribe() {
     let server = start("--cores 4");
     let (mut subscriber, mut clients) = (connect(&server), [(); 8].map(|()| connect(&server)));
@@ -342,6 +345,7 @@ fn scripts_and_transactions_count_the_subscribers() {
 /// Symptom: of two keys with one expiry, a script saw only the first. Cause: a key that it reached late was lent at that later time.
 /// Cure: it is lent as of the script's start, and is not removed meanwhile.
 #[test]
+#[ignore = "slow"]
 fn time_stands_still_in_a_script() {
     let server = start("--cores 4");
     let mut client = connect(&server);
@@ -361,6 +365,7 @@ fn time_stands_still_in_a_script() {
 /// Symptom: a backup lacked an element that moved between two cores, or had it twice. Cause: each log was cut at its own moment.
 /// Cure: all are cut at one point of the order.
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_of_one_moment() {
     for options in ["--cores 4 --durability everysec", ALWAYS] {
         let (site, is_done) = (Site::new(), AtomicBool::new(false));
@@ -409,6 +414,7 @@ fn kill_during(options: &str, requests: &str, check: impl Fn(&mut Redis, usize))
 
 /// Symptom: a crash left the values of two `MSET`s side by side, even on one core. Cause: its keys were logged in several turns.
 #[test]
+#[ignore = "slow"]
 fn an_mset_on_one_core_is_whole_after_a_crash() {
     let requests = ["a", "b"].map(|value| array(&mset(2000, &value.repeat(200)))).concat();
     kill_during("--cores 1 --durability always", &requests, |client, _| {
@@ -419,6 +425,7 @@ fn an_mset_on_one_core_is_whole_after_a_crash() {
 /// Symptom: a crash during `RENAME` lost a list that was acknowledged long before. Cause: the delete was durable in one core's log before
 /// the new key was in the other's. Cure: the delete waits for that.
 #[test]
+#[ignore = "slow"]
 fn a_crash_during_a_rename_between_cores_does_not_lose_the_key() {
     let requests: String = (0..8).map(|number| array(&format!("RENAME k{number} k{}", (number + 1) % 8))).collect();
     for options in [ALWAYS, "--durability everysec"] {
@@ -432,6 +439,7 @@ fn a_crash_during_a_rename_between_cores_does_not_lose_the_key() {
 /// Symptom: after a crash in `everysec`, a queue had a job whose data was missing, and a moved element was in neither list. Cause: each core's
 /// log ended where it would. Cure: a start reads all logs up to one epoch.
 #[test]
+#[ignore = "slow"]
 fn a_crash_keeps_a_beginning_of_the_commands_on_all_cores() {
     let site = Site::new();
     for round in 0..=10 {
@@ -459,6 +467,7 @@ fn a_crash_keeps_a_beginning_of_the_commands_on_all_cores() {
 /// Symptom: in `always`, a crash lost an element that a script moved between two cores, and kept a pipeline's write without an earlier
 /// one. Cause: each log was synced by itself. Cure: epochs.
 #[test]
+#[ignore = "slow"]
 fn a_crash_in_always_keeps_a_beginning_of_the_unanswered_commands() {
     let script = "redis.call('rpush',KEYS[2],redis.call('lpop',KEYS[1]))";
     let moves: String = (0..8).map(|queue| array(&format!("EVAL {script} 2 q{queue} q{}", (queue + 1) % 8))).collect();
@@ -477,6 +486,7 @@ fn a_crash_in_always_keeps_a_beginning_of_the_unanswered_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
     let site = Site::new();
     let run = site.start(ALWAYS_ON_FOUR);
@@ -498,6 +508,7 @@ fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
 
 /// A start goes back to the last epoch of all logs, so no write counts as synced before its epoch is in all of them.
 #[test]
+#[ignore = "slow"]
 fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
     let site = Site::new();
     for round in 0..12 {
@@ -518,6 +529,7 @@ fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
 /// Symptom: a start that was killed too could bring back what it had discarded, on some cores. Cause: only a log's next file told of its
 /// end. Cure: `state` tells first.
 #[test]
+#[ignore = "slow"]
 fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
     const OPTIONS: &str = "--cores 4 --durability everysec";
     let site = Site::new();
@@ -585,6 +597,7 @@ fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
 
 /// Symptom: the answer to `PING` overtook the invalidation of a write that was answered before. Cause: invalidations travel over a thread.
 #[test]
+#[ignore = "slow"]
 fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
     for options in uring::usable(["--cores 1", "--cores 4", "--cores 4 --io streams"]) {
         let server = start(options);

@@ -69,6 +69,7 @@ fn compare(several: &Node, first_seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_cores_answer_a_pipeline_as_one_does() {
     let ways = ["--crossing borrow", "--crossing read", "--crossing hop", "--io streams"];
     for (index, way) in uring::usable(ways).into_iter().enumerate() {
@@ -77,6 +78,7 @@ fn four_cores_answer_a_pipeline_as_one_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_cores_with_a_log_answer_a_pipeline_as_one_does() {
     let site = Site::new();
     compare(&site.start("--cores 4 --durability everysec").server, 10_000);

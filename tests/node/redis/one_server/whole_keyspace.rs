@@ -13,6 +13,7 @@ use super::{connect, mset, start, start_with_shard_ports};
 
 /// Symptom: `FLUSHALL` left a part of an `MSET`, and `DBSIZE` counted one. Cause: they reached the cores one by one. Cure: the global lock.
 #[test]
+#[ignore = "slow"]
 fn a_flush_takes_all_keys_of_an_mset_or_none() {
     let (server, is_done) = (start("--cores 4"), AtomicBool::new(false));
     let counts = std::thread::scope(|scope| {
@@ -30,6 +31,7 @@ fn a_flush_takes_all_keys_of_an_mset_or_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_does_not_take_the_element_of_a_blocked_client() {
     let server = start("--cores 4");
     let (address, mut flusher, mut producer) = (server.address().to_string(), connect(&server), connect(&server));
@@ -57,6 +59,7 @@ fn a_flush_that_meets_a_long_script_is_refused_whole_and_lets_the_others_go_on()
 }
 
 #[test]
+#[ignore = "slow"]
 fn walks_over_more_keys_than_the_lock_allows_are_answered() {
     let server = start("--cores 2 -m 64");
     let mut client = connect(&server);

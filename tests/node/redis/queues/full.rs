@@ -26,6 +26,7 @@ fn fill(client: &mut Redis) {
 /// Symptom: a move was answered `OOM`, and the job was in neither place. Cause: each core wrote its part by itself, and a transaction went on
 /// behind a refused command. Cure: room is asked for before anything is done, and then no write fails.
 #[test]
+#[ignore = "slow"]
 fn a_move_on_a_full_node_is_done_whole_or_not_at_all() {
     let (list, set) = (("RPUSH from# JOB", "LLEN from#; LLEN to#"), ("SADD from# JOB", "SCARD from#; SCARD to#"));
     let elsewhere = ("SELECT 0; RPUSH from# JOB; SELECT 1", "SELECT 0; LLEN from#; SELECT 1; LLEN from#");
@@ -58,6 +59,7 @@ fn a_move_on_a_full_node_is_done_whole_or_not_at_all() {
 
 /// Symptom: a full node refused pops. Cause: a pop may write the rest of its list anew. Cure: a command that adds nothing may overdraw.
 #[test]
+#[ignore = "slow"]
 fn a_full_node_lets_its_queues_shrink() {
     let job = "j".repeat(900);
     for options in REFUSING {

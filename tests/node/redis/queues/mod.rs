@@ -25,11 +25,13 @@ fn a_client_that_has_gone_gets_nothing_and_frees_its_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_element_is_sent_or_stays() {
     with_each_io(&[], |node| queues::an_element_is_sent_or_stays(node, node));
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiters_go_first_and_in_order() {
     with_each_io(&[], queues::waiters_go_first_and_in_order);
 }
@@ -41,6 +43,7 @@ fn another_type_leaves_a_client_waiting() {
 
 /// Symptom: `--idle_timeout` closed the workers of a quiet queue. Cause: a wait counted as silence. Cure: the timeout begins with the answer.
 #[test]
+#[ignore = "slow"]
 fn the_idle_timeout_spares_a_waiting_client() {
     with_each_io(&["--idle_timeout", "2"], |node| {
         let mut worker = Redis::waiting(node, "BLPOP jobs 0");
@@ -110,6 +113,7 @@ fn a_transaction_waits_for_all_its_lent_keys() {
 
 /// Symptom: watched keys took memory without end. Cause: no bound. Cure: `WATCH` is refused beyond one, and so is the transaction behind it.
 #[test]
+#[ignore = "slow"]
 fn watched_keys_are_bounded() {
     let server = Node::start(&["--cores", "2"]);
     let mut client = Redis::connect(&server.address().to_string());

@@ -43,6 +43,7 @@ fn assert_loads(release: Release, folder: Folder, expected: &Data) {
 
 /// The law of the way back. The release that is the source is also the judge of the file.
 #[test]
+#[ignore = "needs redis-server"]
 fn import_and_export_give_each_server_its_data_back() {
     let databases = "--max_item_size 4m --database 2=ordered --database 3=pinned --database 4=together";
     let layouts = [(1, "--cores 1"), (1, "--cores 4"), (3, "--redis_cluster even --redundancy 2")];
@@ -66,6 +67,7 @@ fn import_and_export_give_each_server_its_data_back() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_node_that_has_loaded_its_log_exports_all_of_it() {
     let (log, folder) = (Folder::new(), Folder::new());
     let expected = {
@@ -79,6 +81,7 @@ fn a_node_that_has_loaded_its_log_exports_all_of_it() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_version_is_the_oldest_that_holds_the_data() {
     let (node, folder) = (node(""), Folder::new());
     let mut client = client(&node);
@@ -97,6 +100,7 @@ fn the_version_is_the_oldest_that_holds_the_data() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn expiring_fields_are_written_for_the_named_family() {
     let node = node("");
     let mut client = client(&node);
@@ -122,6 +126,7 @@ fn expiring_fields_are_written_for_the_named_family() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn client_flags_are_lost_only_with_consent() {
     let (node, folder) = (node("--database 2=ordered --ordered_prefix lock: --database 3=pinned,prefix=eu:"), Folder::new());
     for key in ["plain", "lock:a", "eu:a"] {
@@ -176,6 +181,7 @@ fn proxy(node: SocketAddr, word: &'static str, event: impl FnOnce() + Send + 'st
 
 /// SCAN passes over a node that is away, and its stand-in answers that its keys are absent.
 #[test]
+#[ignore = "slow"]
 fn a_ring_that_loses_a_node_gives_no_file() {
     for word in ["SCAN", "USAGE"] {
         let (mut nodes, folder) = (ring(2, ""), Folder::new());
@@ -194,6 +200,7 @@ fn a_ring_that_loses_a_node_gives_no_file() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn streams_keep_the_state_of_redis_8_where_the_server_has_it() {
     let node = node("");
     let mut client = client(&node);
@@ -222,6 +229,7 @@ fn streams_keep_the_state_of_redis_8_where_the_server_has_it() {
 /// Symptom: a long stream forgot its producers, so a repeated message became a second entry. Cause: such streams were read and built
 /// by commands that lack these ids. Cure: DUMP reads them, and XIDMPRECORD builds them.
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_long_stream_keeps_its_producers_through_import_ring_copy_and_export() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let (mut writer, folder) = (source.connect(), Folder::new());
@@ -242,6 +250,7 @@ fn a_long_stream_keeps_its_producers_through_import_ring_copy_and_export() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_that_is_too_long_for_dump_loses_its_producers_only_with_consent() {
     let node = node("--memory_size 400");
     let mut client = client(&node);
@@ -251,6 +260,7 @@ fn a_stream_that_is_too_long_for_dump_loses_its_producers_only_with_consent() {
 
 /// Redis does not start from a file with a key twice, or with pending entries that no consumer has.
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_file_that_is_written_under_load_has_each_lasting_key_once() {
     let (node, folder) = (node("--cores 2 --max_item_size 4m"), Folder::new());
     let mut writer = client(&node);

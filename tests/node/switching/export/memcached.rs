@@ -41,6 +41,7 @@ fn left_s(client: &mut Client, key: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn items_arrive_with_flags_and_expiry_and_newer_writes_stay() {
     let Some(source) = memcached("") else { return };
     let nodes = ring(2, "--cores 2 --database 2=ordered --ordered_prefix lock:");
@@ -68,6 +69,7 @@ fn items_arrive_with_flags_and_expiry_and_newer_writes_stay() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_key_on_which_servers_disagree_is_left_out_and_not_deleted() {
     let Some((one, two)) = memcached("").zip(memcached("")) else { return };
     let node = node("");
@@ -88,6 +90,7 @@ fn a_key_on_which_servers_disagree_is_left_out_and_not_deleted() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_node_without_room_is_no_success() {
     let Some(source) = memcached("-I 2m -m 200") else { return };
     set(&mut source.connect(), "long", "0 0", &"x".repeat(1_500_000));
@@ -101,6 +104,7 @@ fn a_node_without_room_is_no_success() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn passwords_and_tls_work_at_both_ends() {
     let (folder, authority) = (Folder::new(), Authority::new());
     let (users, password, port) =
@@ -147,6 +151,7 @@ fn serve_as_old_release(client: TcpStream, server: TcpStream) {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_busy_release_without_meta_commands_is_read_too() {
     let Some(source) = memcached("") else { return };
     let (node, listener, mut old) = (node(""), TcpListener::bind("127.0.0.1:0").unwrap(), source.connect());
@@ -167,6 +172,7 @@ fn a_busy_release_without_meta_commands_is_read_too() {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn a_source_of_the_wrong_kind_gets_the_right_command() {
     let Some(source) = memcached("-X") else { return };
     let node = node("");

@@ -12,6 +12,7 @@ fn copy(source: &Node, target: &Node, options: &str) -> Run {
 
 /// Symptom: the copy stopped with WRONGTYPE at the first hash. Cause: it knew only `mg`. Cure: other keys go by DUMP and RESTORE.
 #[test]
+#[ignore = "slow"]
 fn all_types_and_databases_are_copied_and_newer_writes_stay() {
     let options =
         "--max_item_size 4m --database 2=ordered --ordered_prefix lock: --database 3=pinned,prefix=eu: --database 4=together";

@@ -13,6 +13,7 @@ use super::proxy::Proxy;
 use super::{assert_same, url};
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_node_with_keys_is_refused_and_keeps_them() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let node = node("1");
@@ -23,6 +24,7 @@ fn a_node_with_keys_is_refused_and_keeps_them() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_source_that_comes_back_empty_does_not_empty_the_node() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let node = node("1");
@@ -40,6 +42,7 @@ fn a_source_that_comes_back_empty_does_not_empty_the_node() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_source_that_goes_away_leaves_the_node_with_true_deadlines() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let node = node("1");
@@ -51,6 +54,7 @@ fn a_source_that_goes_away_leaves_the_node_with_true_deadlines() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn ctrl_c_stops_without_pausing_the_source() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let node = node("1");
@@ -63,6 +67,7 @@ fn ctrl_c_stops_without_pausing_the_source() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_backlog_that_is_too_short_starts_the_import_again() {
     let Some(source) = RedisServer::start(Release::Redis7, &["--repl-backlog-size", "16kb"]) else { return };
     let (proxy, node, mut writer) = (Proxy::start(&source.address()), node("1"), source.connect());
@@ -80,6 +85,7 @@ fn a_backlog_that_is_too_short_starts_the_import_again() {
 
 /// INCR cannot be repeated, and the tool cannot know whether the node has executed it.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_broken_link_to_the_node_starts_the_import_again() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let (node, mut writer) = (node("4"), source.connect());
@@ -93,6 +99,7 @@ fn a_broken_link_to_the_node_starts_the_import_again() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_full_node_ends_the_import() {
     for options in [&[][..], &["--disable_evictions"]] {
         let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
@@ -104,6 +111,7 @@ fn a_full_node_ends_the_import() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_command_that_the_node_refuses_is_named() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let (first, second) = (node("1"), node("1"));
@@ -117,6 +125,7 @@ fn a_command_that_the_node_refuses_is_named() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn swapdb_ends_the_import_into_a_ring() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let ring = ring();
@@ -126,6 +135,7 @@ fn swapdb_ends_the_import_into_a_ring() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn the_comparison_finds_every_change_behind_the_back_of_the_tool() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let node = node("4");
@@ -145,6 +155,7 @@ fn the_comparison_finds_every_change_behind_the_back_of_the_tool() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_key_that_only_the_node_has_fails_the_switch_and_ends_the_pause() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let node = node("1");

@@ -25,26 +25,31 @@ use self::proxy::Proxy;
 use crate::switching::logging_node;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn following_redis_7_on_four_cores_ends_equal() {
     follow_a_random_load(Release::Redis7, &node("4"), STANDALONE);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn following_redis_8_on_one_core_ends_equal() {
     follow_a_random_load(Release::Redis8, &node("1"), STANDALONE);
 }
 
 #[test]
+#[ignore = "needs Valkey"]
 fn following_valkey_on_four_cores_ends_equal() {
     follow_a_random_load(Release::Valkey9, &node("4"), STANDALONE);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn following_redis_8_in_a_ring_ends_equal() {
     follow_a_random_load(Release::Redis8, &ring()[0], IN_A_RING);
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn following_into_a_node_with_a_log_ends_equal_after_a_kill() {
     let folder = Folder::new();
     let Some(source) = follow_a_random_load(Release::Redis8, &logging_node(&folder, "2"), STANDALONE) else { return };
@@ -53,6 +58,7 @@ fn following_into_a_node_with_a_log_ends_equal_after_a_kill() {
 
 /// Symptom: with a lag, a node lets a key expire just before its PERSIST arrives, and an HSET makes a hash without its other fields.
 #[test]
+#[ignore = "needs Redis 8"]
 fn the_source_decides_when_keys_and_fields_expire() {
     for release in [Release::Redis8, Release::Valkey9] {
         let Some(source) = RedisServer::start(release, &[]) else { continue };
@@ -72,6 +78,7 @@ fn the_source_decides_when_keys_and_fields_expire() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn the_switch_pauses_busy_writers_and_loses_no_acknowledged_write() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let (node, mut writer) = (node("4"), source.connect());
@@ -104,6 +111,7 @@ fn the_switch_pauses_busy_writers_and_loses_no_acknowledged_write() {
 
 /// SWAPDB carries held deadlines into a database that the switch has already been through.
 #[test]
+#[ignore = "needs redis-server"]
 fn databases_that_are_swapped_during_the_switch_get_their_true_deadlines() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let (node, mut writer) = (node("1"), source.connect());
@@ -127,6 +135,7 @@ fn databases_that_are_swapped_during_the_switch_get_their_true_deadlines() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_write_is_acknowledged_only_once_the_node_has_it() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let (node, mut writer) = (node("1"), source.connect());
@@ -141,6 +150,7 @@ fn a_write_is_acknowledged_only_once_the_node_has_it() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn commands_between_databases_follow_the_map_and_no_message_is_published() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let (node, mut writer) = (node("4"), source.connect());

@@ -14,6 +14,7 @@ use super::{assert_same, seed, url};
 use crate::tls::Authority;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_server_is_checked_and_imported_by_psync_and_by_scan() {
     let kinds: [(Release, &[&str]); 5] = [
         (Release::Redis7, &["--repl-diskless-sync", "no"]),
@@ -46,6 +47,7 @@ fn a_node_is_a_source_but_cannot_be_followed() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_replica_is_switched_once_the_writers_have_stopped() {
     let Some(master) = filled(Release::Redis7, &[]) else { return };
     let replica = RedisServer::start(Release::Redis7, &["--replicaof", "127.0.0.1", &master.port.to_string()]).unwrap();
@@ -62,6 +64,7 @@ fn a_replica_is_switched_once_the_writers_have_stopped() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_user_follows_through_tls_with_the_rights_that_the_manual_names() {
     let (authority, port, folder) = (Authority::new(), free_port(), Folder::new());
     let options = authority
@@ -82,6 +85,7 @@ fn a_user_follows_through_tls_with_the_rights_that_the_manual_names() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn all_masters_of_a_cluster_are_followed_and_flushed_one_by_one() {
     let Some(masters) = cluster() else { return };
     let (copy, node) = (node("1"), node("4"));
@@ -103,6 +107,7 @@ fn all_masters_of_a_cluster_are_followed_and_flushed_one_by_one() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_slot_that_moves_ends_the_import() {
     let Some(masters) = cluster() else { return };
     let (first, second) = (node("1"), node("1"));
@@ -114,6 +119,7 @@ fn a_slot_that_moves_ends_the_import() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_failover_ends_the_import() {
     let Some(masters) = cluster() else { return };
     let replica = member(&masters[0]);

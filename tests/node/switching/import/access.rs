@@ -19,6 +19,7 @@ fn a_wrong_command_line_names_the_remedy_and_no_password() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_redis_is_not_taken_for_a_node() {
     let Some(redis) = RedisServer::start(Release::Redis7, &[]) else { return };
     run(&mut tool(&format!("- --node {}", redis.address())), &log("SET a 1")).fails_with("is not a node of pbcache");

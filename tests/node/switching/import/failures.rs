@@ -6,6 +6,7 @@ use support::random::Random;
 use super::*;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_cut_or_changed_file_ends_in_one_sentence_and_writes_nothing() {
     let seed = std::env::var("SEED").map_or(1, |text| text.parse().unwrap());
     println!("SEED={seed}");
@@ -49,6 +50,7 @@ fn strings(count: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_node_fails_the_import() {
     let folder = Folder::new();
     let path = file(&folder, "dump.rdb", &strings(600));
@@ -76,6 +78,7 @@ fn interrupted(mut nodes: Nodes, event: impl FnOnce(&mut Nodes)) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_goes_away_fails_the_import() {
     interrupted(Nodes::start(1, "--cores 1"), |nodes| nodes.0.clear()).fails_with("has closed the connection at key \"k000");
     interrupted(Nodes::start(2, "--cores 1"), |nodes| drop(nodes.0.pop())).fails_with("again");

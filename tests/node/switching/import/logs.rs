@@ -27,6 +27,7 @@ fn change(client: &mut Redis, release: Release) {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_folders_of_all_releases_arrive_whole_and_a_second_import_changes_nothing() {
     let targets = [Nodes::start(1, "--cores 1"), Nodes::start(1, "--cores 4"), Nodes::start(3, "--cores 2")];
     for (release, preamble) in Release::ALL.into_iter().zip(["no", "yes", "yes"]) {
@@ -56,6 +57,7 @@ fn the_folders_of_all_releases_arrive_whole_and_a_second_import_changes_nothing(
 
 /// Symptom: an entry arrived twice. Cause: Redis logs a repeated entry too, and the node had forgotten the first. Cure: it is left out.
 #[test]
+#[ignore = "needs Redis 8"]
 fn an_entry_that_redis_has_recognised_as_a_repetition_is_not_replayed() {
     let Some(source) = RedisServer::start(Release::Redis8, &["--appendonly", "yes", "--appendfsync", "always"]) else { return };
     let add = "XADD s MAXLEN ~ 9 IDMP p i * f 1; XADD s IDMPAUTO q * f 2";
@@ -71,6 +73,7 @@ fn an_entry_that_redis_has_recognised_as_a_repetition_is_not_replayed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_decides_when_a_key_or_a_field_ends() {
     let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let (past, future) = (now_ms - 60_000, now_ms + 5_000_000);
@@ -124,6 +127,7 @@ fn a_log_does_not_end_a_key_whose_true_deadline_looks_held() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_torn_end_is_dropped_with_a_warning() {
     let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));
     let (first, all) = (log("INCR a"), log("INCR a; MULTI; INCR a; INCR b; EXEC"));

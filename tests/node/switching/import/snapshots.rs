@@ -39,6 +39,7 @@ fn fill_long(client: &mut Redis, release: Release) {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_files_of_all_releases_arrive_whole_and_a_second_import_changes_nothing() {
     // The ring refuses a RENAME across nodes, so a temporary name must have its key's routing.
     let shapes = [(1, "--cores 1"), (1, "--cores 4 --database 2=together"), (3, "--cores 2 --disable_cross_node")];
@@ -60,6 +61,7 @@ fn the_files_of_all_releases_arrive_whole_and_a_second_import_changes_nothing() 
 
 /// Symptom: the key with an empty name was gone after a restart. Cause: the loader took it for damage. Cure: it bounds only the longest name.
 #[test]
+#[ignore = "needs Redis 8"]
 fn imported_data_survives_a_kill_of_a_node_with_a_log() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     fill_short(&mut source.connect(), Release::Redis8);
@@ -70,6 +72,7 @@ fn imported_data_survives_a_kill_of_a_node_with_a_log() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn long_collections_reach_pinned_and_ordered_databases() {
     let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
     let mut client = source.connect();
@@ -84,6 +87,7 @@ fn long_collections_reach_pinned_and_ordered_databases() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_string_that_is_longer_than_the_tools_memory_is_streamed() {
     let Some(source) = RedisServer::start(Release::Redis7, &["--appendonly", "yes"]) else { return };
     repeat(&mut source.connect(), 1, "c('SET', 'huge', string.rep('0123456789abcdefg', 4000000) .. 'end', 'EX', 5000)");
@@ -117,6 +121,7 @@ fn a_pipe_may_end_with_the_mark_that_redis_cli_leaves() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn data_that_cannot_be_carried_is_named_and_needs_skip() {
     let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
     let mut client = source.connect();
@@ -142,6 +147,7 @@ fn data_that_cannot_be_carried_is_named_and_needs_skip() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_node_with_the_options_of_the_check_takes_the_data() {
     let Some(source) = RedisServer::start(Release::Redis7, &["--databases", "32"]) else { return };
     let mut client = source.connect();

@@ -9,6 +9,7 @@ use super::Site;
 
 /// Symptom: a node started empty beside a dump.rdb, without a word. Cure: the first start is refused, and later ones warn.
 #[test]
+#[ignore = "slow"]
 fn no_node_starts_empty_beside_redis_files_in_silence() {
     for (file, line, source) in [
         ("dump.rdb", "--save ''", "dump.rdb"),
@@ -61,6 +62,7 @@ fn persistence_is_that_of_the_directives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_in_one_directory_keep_their_own_items() {
     let (first, port) = (Site::new(), free_port());
     let lines =

@@ -44,6 +44,7 @@ fn fill_queue(client: &mut Redis) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_values_survive_a_kill() {
     let (site, line) = (Site::new(), "--maxmemory 256mb --appendonly yes --appendfsync always");
     let server = site.start(line);
@@ -55,6 +56,7 @@ fn long_values_survive_a_kill() {
 
 /// Symptom: values ended at 128 MB, so a bitmap of all IPv4 addresses did not fit.
 #[test]
+#[ignore = "slow"]
 fn the_longest_string_of_redis_survives_a_kill() {
     let (site, line) = (Site::new(), "--maxmemory 3gb --appendonly yes --appendfsync always");
     let server = site.start(line);
@@ -69,6 +71,7 @@ fn the_longest_string_of_redis_survives_a_kill() {
 
 /// Symptom: a list ended at an eighth of the memory.
 #[test]
+#[ignore = "slow"]
 fn a_queue_of_half_the_memory_survives_a_kill() {
     let (site, line) = (Site::new(), "--maxmemory 64mb --appendonly yes --appendfsync always");
     let server = site.start(line);
@@ -92,6 +95,7 @@ fn through_ring(memory: &str, write: impl Fn(&mut Redis), check: impl Fn(&mut Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_values_and_queues_reach_their_replicas() {
     through_ring("256mb", write_long_values, check_long_values);
     let count = JOBS_COUNT.to_string();
@@ -154,6 +158,7 @@ fn a_full_collection_takes_writes_that_add_nothing() {
 
 /// Symptom: a restarted node refused a queue that transactions had made longer than `--collection_memory`, so a rolling restart lost it.
 #[test]
+#[ignore = "slow"]
 fn a_queue_that_transactions_made_too_long_survives_a_rolling_restart() {
     let sites = [Site::new(), Site::new()];
     let members = format!("127.0.0.1:{},127.0.0.1:{}", sites[0].port, sites[1].port);

@@ -129,6 +129,7 @@ fn quotes_includes_and_save_lines_are_read_as_redis_reads_them() {
 
 /// Every directive that a server has, with its value, and the file that the server writes itself.
 #[test]
+#[ignore = "needs redis-server"]
 fn the_files_of_the_real_servers_start_a_node_with_one_warning() {
     for release in Release::ALL {
         let (Some(program), Some(real)) = (release.program(), RedisServer::start(release, &[])) else { continue };

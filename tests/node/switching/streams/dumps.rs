@@ -43,6 +43,7 @@ fn copy_all(source: &mut Redis, target: &mut Redis) {
 
 /// Symptom: `RESTORE` and `MIGRATE` took no value of Redis 8.8. Cause: its version was unknown. Cure: only the form counts.
 #[test]
+#[ignore = "needs redis-server"]
 fn every_encoding_goes_into_a_node_and_back() {
     let server = Node::start(&["--cores", "2"]);
     for redis in Release::ALL.into_iter().filter_map(|release| RedisServer::start(release, &[])) {
@@ -64,6 +65,7 @@ fn every_encoding_goes_into_a_node_and_back() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn released_entries_and_receipts_go_into_a_node_and_back() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let server = Node::start(&["--cores", "2"]);
@@ -91,6 +93,7 @@ fn sealed(body: &[u8], version: u16) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_refusal_names_form_and_version() {
     let server = Node::start(&["--cores", "1"]);
     let mut node = connect(&server);

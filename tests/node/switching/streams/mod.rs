@@ -32,6 +32,7 @@ fn load(client: &mut Redis, seed: u64, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn random_commands_are_answered_as_by_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     for (number, (cores, database)) in (0..).zip([("1", 0), ("3", 0), ("2", 2)]) {
@@ -43,6 +44,7 @@ fn random_commands_are_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis 8"]
 fn random_commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     newer_streams::keep_in_one_node(&mut redis.connect());
@@ -91,6 +93,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
 /// An append-only file has the same commands as a replica gets. Redis's own loading of the file is the judge, since the file lacks
 /// some effects, such as the consumer of a read that has found nothing.
 #[test]
+#[ignore = "needs Redis 8"]
 fn a_node_takes_every_command_of_an_append_only_file() {
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
     let Some(redis) = RedisServer::start(Release::Redis8, &options) else { return };

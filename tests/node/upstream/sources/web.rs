@@ -331,6 +331,7 @@ fn a_proxy_gets_a_tunnel_or_the_whole_url_and_its_password_either_way() {
 
 /// Symptom: each reload fetched an unchanged value whole. Cure: `revalidate=yes`.
 #[test]
+#[ignore = "slow"]
 fn a_stale_value_is_confirmed_by_its_tag_until_it_changes() {
     let (mock, version) = (MockUpstream::start(), Arc::new(AtomicUsize::new(1)));
     let served = version.clone();

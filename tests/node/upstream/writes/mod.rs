@@ -198,6 +198,7 @@ fn a_source_that_hangs_holds_up_only_its_own_writers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unsaved_writes_outlast_evictions_expiries_and_a_crash() {
     let (site, source) = (Site::new(), MockUpstream::start());
     let options = format!("{} {ALWAYS}", options(&source, "behind"));

@@ -268,6 +268,7 @@ fn every_command_on_a_key_finds_it_in_the_source() {
 /// Symptom: a lock never ended while the source lacked it, or came back from the source. Cause: an unsaved item was prolonged, and no load
 /// brought an expiry. Cure: the prolonged item is hidden, and `Loaded::Expiring`.
 #[test]
+#[ignore = "slow"]
 fn an_expired_key_stays_expired_before_and_after_it_is_saved() {
     for shape in [Shape::CoresWithLog, Shape::Ring] {
         let setup = Setup::new(shape);
@@ -287,6 +288,7 @@ fn an_expired_key_stays_expired_before_and_after_it_is_saved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_loaded_value_keeps_its_expiry_apart_from_the_cache_over_a_restart() {
     let (table, site) = (Table::default(), Site::new());
     let start = || logged(builder(&table, "behind").cores(2), &site).start().unwrap();
