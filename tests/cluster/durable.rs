@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use support::redis::Redis;
+use support::redis_server::Folder;
 use support::ring::{Ring, value_of};
 use support::wait::until;
 
@@ -221,5 +222,39 @@ fn with_a_log_one_mset_wins_as_a_whole_and_idle_waiters_are_woken() {
     for (number, mut worker) in workers.into_iter().enumerate() {
         assert_eq!(Redis::connect(&ring.id((number + 1) % 3)).ask(&format!("RPUSH q{number} job")), "1");
         assert_eq!(worker.answer(), format!("q{number} job"));
+    }
+}
+
+/// Symptom: after one graceful restart, reads deleted a third of the kept keys. `simulation::stories::kept` has cause and cure.
+#[test]
+#[ignore = "slow"]
+fn reads_after_a_restart_delete_no_kept_key_beside_an_evicting_cache() {
+    for policy in [["--database", "2=keep"], ["--maxmemory-policy", "volatile-lru"]] {
+        let folder = Folder::new();
+        let data_dir = format!("--data_dir={}/{{ip}}", folder.path().display());
+        let options =
+            "--cores 2 --redundancy 2 --memory_size 16 --durability everysec --failure_timeout 2000 --handoff_rate 5000";
+        let mut ring = Ring::start(3, &options.split(' ').chain(policy).chain([data_dir.as_str()]).collect::<Vec<_>>());
+        let mut kept = Redis::connect(&ring.id(0));
+        assert_eq!(kept.ask("SELECT 2"), "OK");
+        let mut count_replies = |command: &str, reply: &str| {
+            let commands: Vec<_> = (0..500).map(|number| command.replace('#', &number.to_string())).collect();
+            kept.ask(&commands.join("; ")).split("; ").filter(|got| *got == reply).count()
+        };
+        assert_eq!(count_replies("SET session# v", "OK"), 500);
+        ring.node(2).stop();
+
+        let (mut cache, page) = (ring.connect(0), "x".repeat(700));
+        (0..36_000).for_each(|number| cache.send(format!("ms page{number} 700 T3600 q\r\n{page}\r\n").as_bytes()));
+        assert_eq!(cache.line("mn\r\n"), "MN", "{policy:?}");
+        assert_ne!(cache.stat("", "evictions"), "0");
+        assert!(cache.stats("handoff").iter().any(|(name, count)| name.ends_with("degraded") && count != "0"));
+
+        ring.restart(2);
+        until(|| {
+            assert_eq!(count_replies("GET session#", "nil"), 0, "{policy:?}");
+            ring.operate(0, &["wait", "settled", "0"]).1 == 0
+        });
+        assert_eq!(count_replies("GET session#", "v"), 500, "{policy:?}");
     }
 }

@@ -184,6 +184,7 @@ impl World {
     }
 
     pub fn of_builds(plan: Plan, builds: Vec<Build>, seed: u64) -> Self {
+        support::watchdog::arm();
         prefer_small_pages();
         let random = Random(seed ^ 0x5bd1_e995_97f4_a7c5);
         let mut world = Self {
