@@ -15,7 +15,7 @@ pub fn is_refused() -> bool {
     matches!(std::io::Error::last_os_error().raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::ENOSYS))
 }
 
-/// The same, and reports the calling test as skipped if so.
+/// Reports the calling test as skipped if io_uring is refused, and tells whether it is.
 pub fn skip_if_refused() -> bool {
     let is_refused = is_refused();
     if is_refused {
