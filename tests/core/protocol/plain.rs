@@ -15,8 +15,7 @@ use support::random::Random;
 
 #[test]
 fn plain_requests_have_the_effects_of_any_request() {
-    // Heavy Redis commands ask the executor whether their time is up.
-    glommio::LocalExecutor::default().run(async { compare(seed()) });
+    compare(seed());
 }
 
 fn compare(seed: u64) {

@@ -17,15 +17,10 @@ pub struct Lone {
 impl Lone {
     /// Runs `work` with a new node, which must be whole afterwards.
     pub fn with<T>(cores: u16, work: impl FnOnce(&mut Self) -> T) -> T {
-        // Heavy Redis commands ask the executor whether their time is up.
-        thread_local!(static EXECUTOR: glommio::LocalExecutor = glommio::LocalExecutor::default());
-        let run = async {
-            let mut node = Self::new(cores);
-            let result = work(&mut node);
-            node.cores.iter().for_each(|core| core.context.shard.engine.verify());
-            result
-        };
-        EXECUTOR.with(|executor| executor.run(run))
+        let mut node = Self::new(cores);
+        let result = work(&mut node);
+        node.cores.iter().for_each(|core| core.context.shard.engine.verify());
+        result
     }
 
     fn new(count: u16) -> Self {
