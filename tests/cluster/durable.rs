@@ -229,11 +229,10 @@ fn with_a_log_one_mset_wins_as_a_whole_and_idle_waiters_are_woken() {
 #[test]
 #[ignore = "slow"]
 fn reads_after_a_restart_delete_no_kept_key_beside_an_evicting_cache() {
-    for policy in [["--database", "2=keep"], ["--maxmemory-policy", "volatile-lru"]] {
+    for policy in [["--database", "2=keep"], ["--redis_config", "maxmemory-policy=volatile-lru"]] {
         let folder = Folder::new();
         let data_dir = format!("--data_dir={}/{{ip}}", folder.path().display());
-        let options =
-            "--cores 2 --redundancy 2 --memory_size 16 --durability everysec --failure_timeout 2000 --handoff_rate 5000";
+        let options = "--cores 2 --redundancy 2 --memory_size 16 --durability everysec --failure_timeout 2000";
         let mut ring = Ring::start(3, &options.split(' ').chain(policy).chain([data_dir.as_str()]).collect::<Vec<_>>());
         let mut kept = Redis::connect(&ring.id(0));
         assert_eq!(kept.ask("SELECT 2"), "OK");
