@@ -127,6 +127,12 @@ fn exemptions(setup: &Setup, database: u8) -> Vec<&'static str> {
     if setup.full {
         // These list all items.
         parts.extend(["text/admin/metadump_empty", "text/admin/metadump_flags"]);
+        // These count them.
+        parts.extend(["resp/scripts/node.txt", "resp/server/figures"]);
+    }
+    if !setup.idle_clients.is_empty() {
+        // This one expects that no other client subscribes.
+        parts.push("resp/connection/others");
     }
     if setup.log {
         // These expect that nothing is saved.
@@ -137,16 +143,20 @@ fn exemptions(setup: &Setup, database: u8) -> Vec<&'static str> {
         parts.extend(["binary/sasl/auth.txt", "binary/sasl/list.txt"]);
     }
     if setup.is_ring() {
-        // `watch` reports one node's items, and the key may live on another node.
-        parts.push("text/admin/watch_deletions");
+        // These report one node's items, and the key may live on another node.
+        parts.extend(["text/admin/watch_deletions", "text/admin/stats_detail_counts", "text/admin/stats_detail_meta"]);
+        // These expect that one call of SCAN ends it, but it visits one node.
+        parts.extend(["resp/keys/scan.txt", "resp/streams/elsewhere"]);
     }
     if setup.redis_cluster {
         // These expect that cluster mode is off.
-        parts.extend(["resp/server/absent.txt", "resp/server/figures", "resp/connection/hello.txt"]);
+        parts.extend(["resp/server/absent.txt", "resp/connection/hello.txt"]);
     }
     if database != 0 {
         // These expect `db=0`, or read the key through a memcached client.
         parts.extend(["resp/connection/others", "resp/keys/shared_with_memcached"]);
+        // This one must send the first bytes of its connection.
+        parts.push("resp/wire/inline_of_memcached");
     }
     parts
 }
