@@ -8,6 +8,8 @@
 mod connection;
 mod direct;
 mod engine;
+#[path = "../../src/runtime/os/hang_guard.rs"]
+mod hang_guard;
 mod protocol;
 mod redis;
 mod ring;

@@ -10,6 +10,9 @@ mod engine;
 mod fields;
 mod flash;
 mod fuzz;
+#[cfg(not(miri))]
+#[path = "../../src/runtime/os/hang_guard.rs"]
+mod hang_guard;
 mod placement;
 mod protocol;
 mod ring_collections;

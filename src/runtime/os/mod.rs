@@ -10,6 +10,8 @@ pub(crate) mod disk_reserve;
 pub(crate) mod doorbell;
 pub(super) mod epoll;
 pub(crate) mod flash_files;
+#[cfg(all(test, not(miri)))]
+mod hang_guard;
 pub(crate) mod sys;
 pub(crate) mod text_file;
 pub(crate) mod uring;
