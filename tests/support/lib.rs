@@ -35,5 +35,6 @@ pub mod transcript;
 pub mod uring;
 pub mod wait;
 pub mod watchdog;
+pub mod ways;
 
 pub use setups;

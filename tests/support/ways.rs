@@ -9,7 +9,7 @@
 //! Each connection has two threads that copy. A cut is silent, as on a network that loses everything: nobody is told, and what was sent
 //! arrives when the way is whole again, unless the connection is gone by then.
 //!
-//! Lives here: bytes between nodes. Not here: when what is cut (`plan`), clients, who talk to the nodes themselves.
+//! Lives here: bytes between nodes. Not here: when what is cut (the tests), clients, who talk to the nodes themselves.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};

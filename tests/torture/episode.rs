@@ -23,7 +23,7 @@ use super::nodes::{self, Nodes};
 use super::plan::{Plan, Step};
 use super::speech::Dialect;
 use super::watch::Watch;
-use super::ways::Ways;
+use support::ways::Ways;
 
 mod jobs;
 

@@ -29,7 +29,6 @@ mod ordered;
 mod plan;
 mod speech;
 mod watch;
-mod ways;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

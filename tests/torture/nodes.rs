@@ -15,7 +15,7 @@ use support::ports;
 use support::ring::PORT;
 
 use super::plan::Shape;
-use super::ways::Ways;
+use support::ways::Ways;
 
 /// Answers of a node that is asked for statistics come within this, or something is wrong.
 const PATIENCE: Duration = Duration::from_secs(60);

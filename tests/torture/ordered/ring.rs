@@ -15,7 +15,7 @@ use support::wait::until_ok;
 
 use crate::nodes::{self, Nodes};
 use crate::plan::Shape;
-use crate::ways::Ways;
+use support::ways::Ways;
 
 /// What must come about does so within this.
 const PATIENCE: Duration = Duration::from_secs(60);
