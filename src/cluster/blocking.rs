@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use super::coordinator::coalesce;
 use super::links::{LinkId, LinkState, Reach};
 use super::state::requests::{Purpose, Request};
-use super::{PeerRequest, Turn, leases};
+use super::{PeerRequest, Turn, heartbeat};
 use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::engine::notify::near_cache::{Change, OWN_SUBSCRIBER, ReaderId};
@@ -191,7 +191,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
         wakeups.links.retain(|_, until| at < *until);
         let is_up = |link: &LinkId| turn.cluster.links.link(*link).state == LinkState::Up;
         let links: Vec<LinkId> = turn.cluster.wakeups.links.keys().copied().map(LinkId).filter(is_up).collect();
-        links.into_iter().for_each(|link| leases::request(turn, link));
+        links.into_iter().for_each(|link| heartbeat::send(turn, link));
     }
     if !turn.cluster.wakeups.subscribers.is_empty() && turn.cluster.wakeups.period != turn.now.unix_ms / PERIOD_MS {
         let ended = turn.engine.take_subscriptions();

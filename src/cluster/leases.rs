@@ -10,19 +10,14 @@
 //! but for those keys. A lease does not cover uncommitted replicas (`commit`), which matter once their coordinator is lost.
 //!
 //! Lives here: the leases of others, the keys that they hold for us, and when we granted ours. Not here: who is live (`links`), when a lease
-//! is granted (`inbound`).
+//! is requested (`heartbeat`) and granted (`inbound`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::Turn;
 use super::links::{LinkId, Links};
-use super::replication::commit;
-use super::state::requests::{Purpose, Request};
 use super::view::{PeerId, View};
 use crate::limits;
-use crate::peer::frame::{self, Kind};
-use crate::peer::near_cache::HAS_READERS;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -325,24 +320,5 @@ impl Leases {
         self.forget_node(node, links);
         self.removed_until = self.removed_until.max(self.granted_until(node));
         self.forget_grant(node);
-    }
-}
-
-/// Asks for a lease over a link.
-pub(super) fn request(turn: &mut Turn<'_>, link: LinkId) {
-    if turn.cluster.requests.has_room(&turn.cluster.links, link) {
-        let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
-        let flags = if turn.cluster.readers.has_sessions() { HAS_READERS } else { 0 };
-        turn.cluster.send(Request::new(link, Kind::Sync, Purpose::Sync).with_flags(flags), moment, |output| {
-            frame::write_version(committed_through, output);
-        });
-    }
-}
-
-/// Asks for the clock of a core that commands wait to be sent to.
-pub(super) fn request_clock(turn: &mut Turn<'_>, link: LinkId) {
-    turn.cluster.links.need(link, turn.at);
-    if turn.cluster.links.may_request_clock(link, turn.at) {
-        request(turn, link);
     }
 }

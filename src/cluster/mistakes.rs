@@ -260,6 +260,18 @@ pub enum Mistake {
     /// A purge for the evictions and fences of a cache takes kept items too.
     #[cfg(feature = "planted_faults")]
     KeptPurged,
+    /// A peer counts as up as long as it answers, however late, and whatever the state of its log.
+    #[cfg(feature = "planted_faults")]
+    SlowPeerAwaited,
+    /// A minority builds on kept values, and reads them as absent, as with `--minority serve`.
+    #[cfg(feature = "planted_faults")]
+    MinorityServes,
+    /// A node stands in for the coordinator of a kept key without asking whether other nodes reach it.
+    #[cfg(feature = "planted_faults")]
+    StandInUnconfirmed,
+    /// A write of a kept key is acknowledged, though its coordinator has been cut off meanwhile.
+    #[cfg(feature = "planted_faults")]
+    LoneWriteAcknowledged,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -18,7 +18,7 @@ use super::links::{Capacity, Fit, LinkId, LinkState};
 use super::state::operations::OperationId;
 use super::state::requests::{Purpose, Request};
 use super::view::PeerId;
-use super::{Cluster, Turn, leases, reply};
+use super::{Cluster, Turn, heartbeat, reply};
 use crate::call::batch::NOT_SHARED;
 use crate::command::{Command, Error, Store, Value, Verb};
 use crate::key::{Key, routing_hash};
@@ -111,7 +111,7 @@ fn probe(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
     let Some(link) = turn.reach(node, key.hash).link() else { return };
     let links = &turn.cluster.links;
     let Some(heard_ms) = links.heard_clock(link).filter(|_| links.may_execute(link, turn.at)) else {
-        return leases::request_clock(turn, link);
+        return heartbeat::request_clock(turn, link);
     };
     let mut moment = turn.moment();
     (moment.stamp.heard_ms, moment.stamp.life) = (heard_ms, (limits::PEER_LEASE_MS / frame::LIFE_UNIT_MS) as u8);

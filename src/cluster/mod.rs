@@ -7,6 +7,7 @@
 //!                  reply/          ends it                            inbound/        requests and responses of other nodes
 //!   tables         state/          requests in progress               links/          the nodes that can be reached
 //!                  view            members and owners                 leases          whether this core may answer alone
+//!                  heartbeat       leases and failure reports
 //!   the ring       view_change     applies a new view                 progress        the nodes that have applied it
 //!                  handoff/        hints and transfers                conflicts/      keys that both sides of a split wrote
 //!                  flush           flush_all, in two rounds           drain           a planned stop
@@ -56,7 +57,7 @@ use crate::membership::driver::Reports;
 use crate::peer::agreement::Kept;
 use crate::placement::OwnersCache;
 use crate::routing::ShardId;
-use crate::time::Monotonic;
+use crate::time::{Monotonic, Timestamp};
 
 pub(crate) mod blocking;
 mod conflicts;
@@ -66,6 +67,7 @@ mod drain;
 mod flash;
 mod flush;
 pub mod handoff;
+mod heartbeat;
 mod inbound;
 mod leases;
 pub mod links;
@@ -187,6 +189,11 @@ pub struct Cluster {
     confirmations: Confirmations,
     splits: Splits,
     standstill: standstill::Standstill,
+    failure_reports: heartbeat::FailureReports,
+    /// `--minority serve`.
+    pub(crate) serves_in_minority: bool,
+    /// The fewest other nodes that had a write at its acknowledgement, while some owner still lacks writes.
+    fewest_replicas: Option<usize>,
     /// Keys to save once more when all members are up: see `upstream::writes`.
     resaves: BTreeSet<Arc<[u8]>>,
     waiting: upstream::replies::Waiting,
@@ -197,6 +204,8 @@ pub struct Cluster {
     /// Millisecond of the last request for which leases matter.
     active_at: Monotonic,
     ticked_at: Monotonic,
+    /// The greatest time that the wall clock has shown at a tick.
+    latest_time: Timestamp,
     swept_at: Monotonic,
     /// How far this core is with its end.
     drain: Drain,
@@ -276,6 +285,9 @@ impl Cluster {
             confirmations: Confirmations::default(),
             splits: Splits::default(),
             standstill: Default::default(),
+            failure_reports: Default::default(),
+            serves_in_minority: false,
+            fewest_replicas: None,
             resaves: BTreeSet::new(),
             waiting: Default::default(),
             departures: Default::default(),
@@ -284,6 +296,7 @@ impl Cluster {
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
             ticked_at: Monotonic::LONG_AGO,
+            latest_time: Timestamp { unix_ms: 0 },
             swept_at: Monotonic::LONG_AGO,
             drain: Drain::No,
             view,
@@ -395,6 +408,13 @@ impl Cluster {
             reports.others.iter_mut().for_each(|(_, report)| report.is_whole = true);
         }
         reports
+    }
+
+    /// The number of other nodes that have every write that this core has acknowledged, and that a forwarded write reaches.
+    pub(crate) fn confirmed_replicas_count(&self) -> usize {
+        let is_reachable = |&node: &PeerId| self.view.index_of(node).is_some() && !self.links.is_lost(node);
+        let holders_count = self.links.others().filter(is_reachable).count() + usize::from(self.view.me_index.is_some());
+        holders_count.min(self.view.ring.redundancy()).saturating_sub(1).min(self.fewest_replicas.unwrap_or(usize::MAX))
     }
 
     /// The reason why a node does not take what this core has for it, if waiting may not help.

@@ -18,7 +18,7 @@ use super::drain::{self, Drain};
 use super::flash::resume;
 use super::handoff::{self, TICK_MS, purge, replay};
 use super::inbound::{self, responses};
-use super::links::{Known, LinkId, LinkState, Links, Reach};
+use super::links::{Known, LinkId, LinkState, Links, Reach, Symptom};
 use super::mistakes::planted;
 use super::near_cache::{invalidation, subscriber};
 use super::replication::{anti_entropy, commit};
@@ -29,7 +29,7 @@ use super::state::requests::Moment;
 use super::txn::mset_sender;
 use super::upstream::loads;
 use super::view::{Owners, PeerId, View};
-use super::{Cluster, Mistake, blocking, flash, flush, leases, mixed_versions, reply, standstill, view_change};
+use super::{Cluster, Mistake, blocking, flash, flush, heartbeat, mixed_versions, reply, standstill, view_change};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
@@ -259,15 +259,48 @@ impl Turn<'_> {
 
     /// As `handle_response`. The replies to plain requests are offered to `clients`, and become outputs only if they are not taken there.
     pub(crate) fn respond(&mut self, link: LinkId, frame: &Frame<'_>, clients: &mut ReplySink<'_>) -> Result<(), FrameError> {
-        let result = responses::respond(self, link, frame, clients);
+        let result = match self.cluster.links.is_on_trial(link) {
+            true => self.respond_on_trial(link, frame),
+            false => responses::respond(self, link, frame, clients).map(|unfit| {
+                unfit.into_iter().for_each(|symptom| self.begin_probation(link, symptom));
+            }),
+        };
         coordinator::advance_woken(self);
         result
+    }
+
+    /// Declares the peer at the other end of a link down, although it answers.
+    #[cold]
+    fn begin_probation(&mut self, link: LinkId, symptom: Symptom) {
+        self.cluster.links.begin_probation(link, symptom);
+        self.cluster.links.hang_up(link);
+        self.lose_link(link, symptom.sentence(), Links::down);
+    }
+
+    /// Handles a frame over a link that carries only heartbeats.
+    #[cold]
+    fn respond_on_trial(&mut self, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
+        let is_over = frame.head.kind == frame::Kind::GoAway || {
+            let answered = self.cluster.answered(link, frame.head.id, self.at);
+            let sent_at = answered.ok_or(FrameError("an answer that nobody waits for"))?.sent_at;
+            let symptom = heartbeat::symptom_of(self, link, frame, sent_at);
+            self.cluster.links.score_trial(link, symptom, self.at)
+        };
+        if is_over {
+            self.cluster.links.hang_up(link);
+            self.lose_link(link, "its link is made again", Links::down);
+            self.cluster.links.probe(link, self.at);
+        }
+        Ok(())
     }
 
     /// A link of ours is up.
     pub fn handle_link_up(&mut self, link: LinkId, identity: &Identity) {
         if self.cluster.links.link(link).state == LinkState::Removed {
             return self.cluster.links.hang_up(link);
+        }
+        if self.cluster.links.begin_trial(link, identity.incarnation, self.at) {
+            return;
         }
         let node = self.cluster.links.link(link).node;
         self.cluster.progress.on_link_up(link);
@@ -279,7 +312,7 @@ impl Turn<'_> {
         }
         self.cluster.links.up(link, self.at);
         self.cluster.leases.end(link);
-        leases::request(self, link);
+        heartbeat::send(self, link);
         responses::retry(self);
         replay::send(self, node);
         coordinator::advance_woken(self);
@@ -313,7 +346,7 @@ impl Turn<'_> {
             self.pass_unheard_versions();
             self.on_coordinator_lost();
         }
-        self.cluster.links.note_trouble(node, why);
+        self.cluster.links.note_trouble(node, self.cluster.links.probation_cause(link).unwrap_or(why));
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
         invalidation::on_link_lost(self, node);
         blocking::on_link_lost(self, link);
@@ -432,7 +465,7 @@ impl Turn<'_> {
             // same, only later.
             self.cluster.links.forgive_silence(passed_ms - STOOD_STILL_MS / 2, self.at);
         }
-        self.cluster.ticked_at = self.at;
+        (self.cluster.ticked_at, self.cluster.latest_time) = (self.at, self.cluster.latest_time.max(self.now));
         self.cluster.operations.adapt_to(passed_ms);
         for link in self.cluster.links.timed_out(self.at) {
             if !self.cluster.links.is_draining(link) {
@@ -450,8 +483,10 @@ impl Turn<'_> {
         self.cluster.progress.tick(self.at);
         handoff::look_for_lost(self);
         handoff::settle(self);
+        let Cluster { fewest_replicas, links, hints, .. } = &mut *self.cluster;
+        fewest_replicas.take_if(|_| links.others().all(|node| hints.is_clean(node)));
         for link in self.cluster.links.heartbeats_due(active, self.at) {
-            leases::request(self, link);
+            heartbeat::send(self, link);
         }
         subscriber::tick(self);
         invalidation::tick(self);
@@ -499,7 +534,7 @@ impl Turn<'_> {
         hint_log::restore(self, bytes);
     }
 
-    /// This core has loaded its items and notes. `is_damaged`: some records could not be read.
+    /// This core has loaded its items and notes. `is_damaged`: some items were lost or left out.
     pub fn finish_restore(&mut self, is_damaged: bool) {
         hint_log::finish_restore(self, is_damaged);
     }
@@ -527,11 +562,11 @@ impl Turn<'_> {
         Moment { stamp: self.stamp(), at: self.at }
     }
 
-    /// What versions a peer may speak of.
-    pub(super) fn horizon(&self) -> Horizon {
+    /// The versions that a peer may speak of. When all clocks are set back, the ring's versions stay ahead of them.
+    pub(crate) fn horizon(&self) -> Horizon {
         match self.is_planted(Mistake::FarVersionsBelieved) {
             true => Horizon::at(Timestamp { unix_ms: u64::MAX >> 17 }),
-            false => Horizon::at(self.now),
+            false => Horizon::at(self.now.max(self.cluster.latest_time)),
         }
     }
 

@@ -21,7 +21,7 @@ use super::inbound::responses;
 use super::links::{LinkId, LinkState};
 use super::state::requests::Purpose;
 use super::view::{PeerId, View};
-use super::{Mistake, Turn, handoff, leases};
+use super::{Mistake, Turn, handoff, heartbeat};
 use crate::time::Monotonic;
 
 /// Makes a view the current one.
@@ -57,7 +57,7 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     let overlapping: Vec<_> = view.others().flat_map(|node| turn.cluster.links.overlapping(node).collect::<Vec<_>>()).collect();
     for link in overlapping {
         if turn.cluster.links.link(link).state == LinkState::Up {
-            leases::request(turn, link);
+            heartbeat::send(turn, link);
         }
     }
 }

@@ -71,12 +71,15 @@ pub enum Feature {
     BatchedCopies = 11,
     /// Items that hold the losers of conflicts, and the frames that bring a loser to its coordinator.
     Losers = 12,
+    /// Heartbeats list the nodes that are down, and responses tell a node that it is down itself.
+    FailureReports = 13,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
-        BatchedCopies, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks, Unsaved, Wakeups,
+        BatchedCopies, FailureReports, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks,
+        Unsaved, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -90,6 +93,7 @@ const FEATURES: u64 = {
         | 1 << SharedLinks as u8
         | 1 << BatchedCopies as u8
         | 1 << Losers as u8
+        | 1 << FailureReports as u8
 };
 
 /// The part of its former life that a node has restored from disk.

@@ -7,7 +7,8 @@
 //! `SIMULATION_SEED=n` replays one seed; `seeds` tells how to try more. A failing seed names itself.
 //!
 //! Lives here: which faults come when. Not here: machinery (`world`), clients (`clients`, `typed`, `several`), laws (`laws`, `histories`), whether they see
-//! anything (`controls`), rings that change (`ring`, and at once: `change`), gossip in a world of its own (`gossip`).
+//! anything (`controls`), rings that change (`ring`, and at once: `change`), gossip in a world of its own (`gossip`),
+//! slow nodes and splits with kept keys (`partial`).
 
 mod change;
 mod clients;
@@ -21,6 +22,7 @@ mod histories;
 mod laws;
 mod moves;
 mod ordered;
+mod partial;
 mod plain;
 mod redis;
 mod releases;

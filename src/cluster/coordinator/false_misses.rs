@@ -13,11 +13,12 @@
 //! An owner that has started empty needs no witness for a replica that was written since the last change of the ring. A stand-in
 //! always needs one, also for its own writes: owners that return while it is down would not know of them. An owner that was
 //! paused needs a new witness, unless it had declared all of them unreachable before the pause; its stand-in counts as a witness
-//! too.
+//! too. Where a minority refuses (`majority`), a stand-in also needs a witness for a read, or it would call a kept key absent.
 //!
 //! Lives here: this rule. Not here: reads from peers (`reads`), leases (`leases`), pauses (`standstill`), the error reply
 //! (`pins`).
 
+use super::majority;
 use crate::call::databases::records::Record;
 use crate::cluster::mistakes::planted;
 use crate::cluster::reply::{with_command, with_plain_key};
@@ -26,6 +27,8 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Turn};
 use crate::command::{Command, Verb};
 use crate::key::Key;
+use crate::peer::frame::Execute;
+use crate::txn::lock_request::Claim;
 
 /// Whether a command for which no peer was read lacks a witness.
 #[inline(always)]
@@ -38,11 +41,24 @@ pub(super) fn are_away(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
 #[inline]
 pub(super) fn are_away_for(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let lacks = |turn: &mut Turn<'_>, command: &Command<'_>| {
-        let op = turn.op(id).filter(|op| op.has_claim || builds_on_value(command))?;
+        let is_blind_read = command.verb.effect().is_read()
+            && with_plain_key(command, |key| majority::applies(turn, key) && !turn.owns(turn.me(), key.hash));
+        let op = turn.op(id).filter(|op| op.has_claim || is_blind_read || builds_on_value(command))?;
         let answered: Vec<PeerId> = op.write_state().found.iter().map(|&(node, _)| node).collect();
         Some(with_plain_key(command, |key| lacks_witness(turn, key, &answered)))
     };
     may_be_away(turn) && with_command(turn, id, |turn, execute| lacks(turn, &execute.command)) == Some(Some(true))
+}
+
+/// Whether a request builds on a value that only a majority may build on. A lock holder does, as above; an MSET's proposal does not.
+pub(in crate::cluster) fn needs_majority(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let needs = |turn: &mut Turn<'_>, execute: &Execute<'_>| {
+        let holds_lock = turn.op(id).is_some_and(|op| op.has_claim)
+            && !matches!(Claim::from_words(execute.words), Some((_, Claim::Propose)));
+        (holds_lock || builds_on_value(&execute.command))
+            && with_plain_key(&execute.command, |key| majority::applies(turn, key))
+    };
+    with_command(turn, id, needs) == Some(true)
 }
 
 /// Whether this core can have keys that need a witness.

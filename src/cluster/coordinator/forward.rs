@@ -18,7 +18,7 @@ use crate::cluster::reply::{self, reject};
 use crate::cluster::state::operations::{OpState, OperationId, PlainRef, PlainRequest, Stage};
 use crate::cluster::state::requests::Forward;
 use crate::cluster::txn::locks;
-use crate::cluster::{Cluster, Mistake, Origin, PeerRequest, Turn, leases, mixed_versions};
+use crate::cluster::{Cluster, Mistake, Origin, PeerRequest, Turn, heartbeat, mixed_versions};
 use crate::command::{Call, Command, Effect, Error, Value, Verb};
 use crate::limits;
 use crate::peer::frame::{Frame, FrameError, Kind, RefusedFlags};
@@ -50,7 +50,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
         return reject::give_back(turn, id);
     }
     if op.effect != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
-        leases::request_clock(turn, link);
+        heartbeat::request_clock(turn, link);
         return turn.cluster.operations.park(id);
     }
     // A draining link takes no new request. It waits for the requests before it, and then goes elsewhere.

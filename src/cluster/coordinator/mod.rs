@@ -12,12 +12,12 @@
 //!   cross_core   routes keys of other cores               fast_path      coordinates a set as a plain request
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
-//!   plain_gets   these steps, inlined for a plain get
+//!   plain_gets   these steps, inlined for a plain get     majority       stops a minority from building on kept values
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
 //! the node that this one considers the coordinator. The last node must execute it, unless the view that makes it the coordinator
-//! has yet to arrive (`inbound`). A request that was given up is executed at most once more. Its receiver executes it only for a
+//! has yet to arrive (`inbound`), or the key is kept (`majority`). A request that was given up is executed at most once more. Its receiver executes it only for a
 //! limited time after the sender last heard from that receiver (`Operation::deadline`), and only after that time does the sender
 //! try another node (`Operation::not_before`). If a node that became unreachable may have executed the request, it is not
 //! executed again where it could apply twice.
@@ -31,6 +31,7 @@ pub(crate) mod cross_core;
 pub(super) mod false_misses;
 pub(super) mod fast_path;
 pub(super) mod forward;
+pub(super) mod majority;
 mod pins;
 pub(crate) mod plain_gets;
 pub(super) mod reads;
@@ -204,6 +205,7 @@ fn may_run_at_once(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
             false => reads::is_current(turn, command.key.hash),
         }
         && !false_misses::are_away(turn, command)
+        && majority::is_certain(turn)
 }
 
 /// Runs the steps of `advance` for a request that passed `may_run_at_once`, without decoding its command for each step.
@@ -592,10 +594,8 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     let is_still_known =
         |turn: &mut Turn<'_>, execute: &frame::Execute<'_>| with_plain_key(&execute.command, |key| reads::is_known(turn, key));
     if has_lapsed && with_command(turn, id, is_still_known) != Some(true) {
-        let Some(op) = turn.op(id) else { return };
-        // Read the peers again: this process may have been paused since.
-        (op.scope, op.known_until) = (ReadScope::Nobody, Monotonic::NEVER);
-        return try_at_next_tick(turn, id);
+        // This process may have been paused since.
+        return begin_again(turn, id);
     }
     // A write must be replicated, so it waits while too many bytes are in flight.
     if !is_read && turn.cluster.requests.is_full() {
@@ -603,6 +603,9 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     }
     if false_misses::are_away_for(turn, id) {
         return pins::fail(turn, id);
+    }
+    if turn.engine.has_precious() && !has_majority(turn, id) {
+        return;
     }
     match records::obstacle(turn, id) {
         Some(Obstacle::Hold) => return try_at_next_tick(turn, id),
@@ -618,6 +621,32 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
         None => Outcome::Busy,
     });
     go_on(turn, id, outcome.unwrap_or(Outcome::Done));
+}
+
+/// Has a request routed again at the next tick, and its peers read again.
+fn begin_again(turn: &mut Turn<'_>, id: OperationId) {
+    let Some(op) = turn.op(id) else { return };
+    (op.scope, op.known_until) = (ReadScope::Nobody, Monotonic::NEVER);
+    try_at_next_tick(turn, id);
+}
+
+/// Whether the rules for kept keys let a request be executed now. If not, it waits, goes elsewhere or fails.
+fn has_majority(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return false };
+    if (majority::is_certain(turn) && first_owner(turn, hash) == Some(turn.me())) || !false_misses::needs_majority(turn, id) {
+        return true;
+    }
+    match majority::judge(turn, hash) {
+        majority::Verdict::Execute => return true,
+        majority::Verdict::Wait => {
+            turn.cluster.active_now(turn.at);
+            try_at_next_tick(turn, id);
+        }
+        majority::Verdict::Reroute if hops >= HOPS_MAX => reject::give_back(turn, id),
+        majority::Verdict::Reroute => begin_again(turn, id),
+        majority::Verdict::Refuse => pins::fail(turn, id),
+    }
+    false
 }
 
 /// Executes a command that may be a set of an MSET.

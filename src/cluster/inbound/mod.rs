@@ -4,7 +4,7 @@
 //!   EXECUTE, BATCH         execute at once if no other node is involved, else as an operation that replies later
 //!   PUT(S), CHANGE, PART   merge the replica, and keep hints for the owners that lack it
 //!   FETCH                  return the key's local version, or a tombstone for a version that the requester lacks
-//!   SYNC                   grant a lease, if that node knows of every version that we keep for it
+//!   SYNC                   grant a lease, if that node knows of every version that we keep for it; confirm failures
 //!   MISSING                treat these keys as possibly stale until they have arrived
 //!   FENCE                  flush
 //!   BEGIN                  purge the old items of these partitions, then report that
@@ -30,7 +30,7 @@ use super::near_cache::invalidation;
 use super::replication::{anti_entropy, receive, send};
 use super::reply::reject::{follows_refused, refuse, refuse_key};
 use super::state::operations::Passage;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash, heartbeat};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Item, Reply, Value, Verb};
@@ -139,7 +139,8 @@ pub(super) fn serve(
         Kind::Sync => {
             let committed_through = frame::read_version(frame.meta, turn.horizon())?;
             turn.cluster.uncommitted.commit_through(from, committed_through);
-            done(turn, from, turn.engine.clock(), output);
+            let down = heartbeat::confirm(turn, frame);
+            done_with(turn, from, turn.engine.clock(), &down, output);
             Ok(())
         }
         Kind::Fence => {
@@ -453,7 +454,8 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     // This fetch reads the writes that are still being replicated: executed again, they would apply twice.
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
     let (flags, stamp) = (grant_lease(turn, from).bits() | reads::authority_flag(turn, &key).bits(), turn.stamp());
-    let head = (Kind::Found, flags, 0, from.id);
+    let hops = heartbeat::hops_for(turn, from.node);
+    let head = (Kind::Found, flags, hops, from.id);
     let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
     let (is_marked, is_precious) = (turn.engine.marks_copy(key.bytes, turn.now), turn.engine.is_precious(&key));
     let copy = turn.engine.header_of(&key, turn.now);
@@ -469,7 +471,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
         // The version of a value that is not read suffices for a requester that has it too. Any other one repeats its fetch.
         Some(replica) if send::is_apart(&replica) || fit != Fit::Fits || matches!(replica.value, Value::Dropped { .. }) => {
             let is_sent = send::is_apart(&replica) || fit != Fit::Fits;
-            let head = (Kind::Found, flags | FoundFlags::APART.bits(), 0, from.id);
+            let head = (Kind::Found, flags | FoundFlags::APART.bits(), hops, from.id);
             frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
             if is_sent {
                 send::send_to_asker(turn, from, &key);
@@ -513,10 +515,13 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
 }
 
 fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut Buffer) {
-    let flags = grant_lease(turn, from);
-    frame::write(output, (Kind::Done, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
-        frame::write_version(version, meta);
-    });
+    done_with(turn, from, version, &[], output);
+}
+
+fn done_with(turn: &mut Turn<'_>, from: PeerRequest, version: Version, value: &[u8], output: &mut Buffer) {
+    let flags = grant_lease(turn, from).bits() | heartbeat::log_flag(turn).bits();
+    let head = (Kind::Done, flags, heartbeat::hops_for(turn, from.node), from.id);
+    frame::write(output, head, turn.stamp(), Value::Bytes(value), |meta| frame::write_version(version, meta));
 }
 
 /// Most bytes of a hit apart from its key, its echoed arguments and its value. A text hit with flags, length and CAS has 55.

@@ -10,7 +10,8 @@
 //! Lives here: the dispatch. Not here: the next steps of a request (`coordinator`, `replication`, `handoff`, `flush`).
 
 use crate::cluster::coordinator::{self, coalesce, fast_path, forward, records};
-use crate::cluster::links::LinkId;
+use crate::cluster::links::{LinkId, LinkState, Symptom};
+use crate::cluster::mistakes::planted;
 use crate::cluster::near_cache::subscriber;
 use crate::cluster::replication::{self, anti_entropy, send};
 use crate::cluster::state::operations::{Attempt, OpState, OperationId};
@@ -18,7 +19,9 @@ use crate::cluster::state::output::ReplySink;
 use crate::cluster::state::requests::{InFlight, Purpose};
 use crate::cluster::txn::locks;
 use crate::cluster::view::PeerId;
-use crate::cluster::{Mistake, Origin, Turn, blocking, conflicts, drain, flash, flush, handoff, mixed_versions, reply};
+use crate::cluster::{
+    Mistake, Origin, Turn, blocking, conflicts, drain, flash, flush, handoff, heartbeat, mixed_versions, reply,
+};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, Outcome, Outcomes, PutDone, ReplyFlags, ReportFlags};
@@ -26,7 +29,7 @@ use crate::peer::near_cache::WAKEUPS_ID;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// Handles a frame that answers one or several requests of this core.
+/// Handles a frame that answers one or several requests of this core. Returns a symptom if its sender must be declared down.
 ///
 /// # Errors
 /// The frame answers no request, or is malformed.
@@ -35,31 +38,31 @@ pub(in crate::cluster) fn respond(
     link: LinkId,
     frame: &Frame<'_>,
     clients: &mut ReplySink<'_>,
-) -> Result<(), FrameError> {
+) -> Result<Option<Symptom>, FrameError> {
     turn.observe_head(&frame.head);
     conflicts::on_response(turn, link, frame.head.clock);
     if frame.head.kind == Kind::GoAway {
         drain::on_go_away(turn, link);
         retry(turn);
-        return Ok(());
+        return Ok(None);
     }
     if frame.head.id == WAKEUPS_ID && frame.head.kind == Kind::Differ {
         blocking::on_wakeups(turn, frame);
-        return Ok(());
+        return Ok(None);
     }
     if turn.cluster.links.is_draining(link) {
-        return respond_late(turn, link, frame);
+        return respond_late(turn, link, frame).map(|()| None);
     }
     let waited_for_clock = !turn.cluster.links.may_execute(link, turn.at);
     turn.cluster.links.note_clock(link, frame.head.sent_ms, turn.at);
     if frame.head.kind == Kind::Reply && ReplyFlags::MORE.is_in(&frame.head) {
-        return reply_in_part(turn, link, frame);
+        return reply_in_part(turn, link, frame).map(|()| None);
     }
     let shares_view = turn.shares_view(&frame.head);
     if !shares_view {
         turn.cluster.leases.end(link);
     }
-    let (was_full, mut may_coordinate) = (turn.cluster.requests.is_full(), false);
+    let (was_full, mut may_coordinate, mut unfit) = (turn.cluster.requests.is_full(), false, None);
     if frame.head.kind == Kind::Replies {
         reply_all(turn, link, frame, clients)?;
     } else {
@@ -74,6 +77,8 @@ pub(in crate::cluster) fn respond(
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, &turn.cluster.operations, turn.at);
             }
             update_lease(turn, link, frame, (&in_flight, shares_view));
+            heartbeat::note_reports(turn, link, frame, &in_flight.purpose, in_flight.sent_at);
+            unfit = score_heartbeat(turn, link, frame, &in_flight);
         }
         dispatch(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
     }
@@ -85,7 +90,21 @@ pub(in crate::cluster) fn respond(
     {
         retry_stalled(turn, Some(link));
     }
-    Ok(())
+    Ok(unfit)
+}
+
+/// Scores a response if it answers a heartbeat. Returns a symptom if its sender must be declared down.
+fn score_heartbeat(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, in_flight: &InFlight) -> Option<Symptom> {
+    let is_scored = matches!(in_flight.purpose, Purpose::Sync) && turn.cluster.links.link(link).state == LinkState::Up;
+    if !is_scored || planted!(turn.cluster.options, SlowPeerAwaited) {
+        return None;
+    }
+    let symptom = heartbeat::symptom_of(turn, link, frame, in_flight.sent_at);
+    if symptom.is_some() && turn.cluster.operations() > 0 {
+        // A core that only forwards sends no heartbeats to the other peers, and could not compare.
+        turn.cluster.active_now(turn.at);
+    }
+    turn.cluster.links.score(link, symptom, turn.at).then_some(symptom?)
 }
 
 /// Handles a response of a node that is stopping or has left the ring. Its leases and reports are ignored.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use super::probation::Health;
 use super::{LinkState, SendBuffer};
 use crate::cluster::view::PeerId;
 use crate::limits;
@@ -61,6 +62,7 @@ pub(super) struct Activity {
     /// When it was last made, and how often in a row it broke soon after that.
     pub up_at: Monotonic,
     pub short_lives: u32,
+    pub health: Health,
 }
 
 /// The reason to think that a node is there although a link to it is away.
@@ -128,7 +130,13 @@ impl Activity {
             contact_ignored_ms: limits::PEER_CONTACT_IGNORED_MS_MIN,
             up_at: Monotonic::LONG_AGO,
             short_lives: 0,
+            health: Health::default(),
         })
+    }
+
+    /// Whether contact from the node triggers a reconnect now.
+    pub fn heeds_contact(&self, at: Monotonic) -> bool {
+        at >= self.contact_ignored_until && self.reconnecting != Some(Sign::Contact) && !self.health.is_on_probation()
     }
 }
 

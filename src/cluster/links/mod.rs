@@ -12,7 +12,7 @@
 //!
 //!   state         the states above              link       the fields and timers of one link
 //!   send_buffer   the unsent frames of a link   capacity   the longest value that a node accepts
-//!   transfer      the time for a long value
+//!   transfer      the time for a long value     probation  peers that are up, but slow or without a log
 //! ```
 //!
 //! Only this module decides whether a node is reachable, and that never changes the ownership of keys. A node that makes contact
@@ -27,6 +27,7 @@
 
 mod capacity;
 mod link;
+mod probation;
 mod send_buffer;
 mod state;
 mod transfer;
@@ -49,6 +50,8 @@ use crate::{key, limits};
 pub(super) use self::capacity::{Capacity, Fit};
 pub use self::link::Link;
 use self::link::{Activity, Sign};
+use self::probation::Health;
+pub(super) use self::probation::Symptom;
 pub(super) use self::send_buffer::SendBuffer;
 pub use self::state::{LinkState, Reach};
 pub(super) use self::transfer::transfer_ms;
@@ -240,6 +243,11 @@ impl Links {
         matches!(self.link(link).state, LinkState::Draining(_))
     }
 
+    /// Whether a node has announced that it stops.
+    pub(super) fn has_ended(&self, node: PeerId) -> bool {
+        self.node(node).has_ended
+    }
+
     /// Whether a node has restarted since it had this incarnation.
     pub(super) fn has_died_since(&self, node: PeerId, incarnation: u64) -> bool {
         self.node(node).incarnation != incarnation
@@ -379,6 +387,11 @@ impl Links {
         self.others.iter().copied()
     }
 
+    /// The nodes to which a link may be down.
+    pub(super) fn lost_nodes(&self) -> impl Iterator<Item = PeerId> + '_ {
+        self.others().filter(|&node| self.node(node).lost)
+    }
+
     /// The nodes of `others` as a shared list, which the caller can iterate while it changes the links.
     pub(super) fn everyone(&self) -> Arc<[PeerId]> {
         self.others.clone()
@@ -513,9 +526,7 @@ impl Links {
         for &link in &node.links {
             let link = &mut self.links[link.0 as usize];
             node.lost |= link.state.is_away();
-            let heeds =
-                |activity: &Activity| at >= activity.contact_ignored_until && activity.reconnecting != Some(Sign::Contact);
-            if link.state.is_away() && heeds(link.activity_mut()) {
+            if link.state.is_away() && link.activity_mut().heeds_contact(at) {
                 link.reconnect(Sign::Contact, at);
                 any = true;
             }
@@ -628,7 +639,7 @@ impl Links {
 
     /// Takes the output of a link that is up.
     pub fn take_output(&mut self, link: LinkId, output: &mut Buffer) {
-        if self.link(link).state.is_open() {
+        if self.link(link).state.is_open() || self.is_on_trial(link) {
             let link = self.activity_mut(link);
             link.is_ready = false;
             link.outgoing.take(output);
@@ -706,13 +717,14 @@ impl Links {
             // That its previous incarnation was unreachable says nothing about this one.
             for link in &known.links {
                 if let Some(activity) = &mut self.links[link.0 as usize].activity {
-                    activity.contact_ignored_until = Monotonic::LONG_AGO;
+                    (activity.contact_ignored_until, activity.health) = (Monotonic::LONG_AGO, Health::default());
                 }
             }
         }
         (known.incarnation, known.view, known.cores) = (identity.incarnation, identity.view, Some(identity.cores));
-        known.trouble.clear();
         self.ensure(node, identity.cores);
+        let cause = self.of_node(node).iter().find_map(|&link| self.probation_cause(link));
+        self.note_trouble(node, cause.unwrap_or_default());
         match (lost_memory, recut) {
             (true, _) => Known::Restarted,
             (false, true) => Known::Recut,
@@ -741,7 +753,8 @@ impl Links {
             target.contact_ignored_until = at + target.contact_ignored_ms;
             target.contact_ignored_ms = (2 * target.contact_ignored_ms).min(limits::PEER_CONTACT_IGNORED_MS_MAX);
         }
-        target.backoff_ms = (2 * target.backoff_ms).min(limits::PEER_BACKOFF_MS_MAX);
+        target.backoff_ms = (2 * target.backoff_ms).clamp(limits::PEER_BACKOFF_MS_MIN, limits::PEER_BACKOFF_MS_MAX);
+        target.health.on_link_lost();
         target.is_ready = false;
         target.outgoing.clear();
         let target = &mut self.links[link.0 as usize];
@@ -774,8 +787,8 @@ impl Links {
         let (connect_ms, silence_ms) =
             (limits::PEER_CONNECT_MS_MAX + self.extra_ms, limits::PEER_SILENCE_MS_MAX + self.extra_ms);
         let is_timed_out = |(id, link): &(LinkId, &Link)| match link.state {
-            LinkState::Connecting(since) | LinkState::Probing(since) => at - since > connect_ms,
-            LinkState::Up => {
+            LinkState::Connecting(since) | LinkState::Probing(since) if !self.is_on_trial(*id) => at - since > connect_ms,
+            LinkState::Up | LinkState::Connecting(_) | LinkState::Probing(_) => {
                 let Activity { heard_at, busy_until, .. } = *self.activity(*id);
                 link.outstanding > 0 && at - heard_at > silence_ms && at > busy_until
             }
@@ -813,8 +826,8 @@ impl Links {
         }
     }
 
-    /// Links that are due for a heartbeat: those that owe a response and are silent; with `active`, also those that overlap with
-    /// us.
+    /// Links that are due for a heartbeat: those on trial, and those that owe a response and are silent; with `active`, also those
+    /// that overlap with us.
     pub(super) fn heartbeats_due(&mut self, active: bool, at: Monotonic) -> Vec<LinkId> {
         let mut due = Vec::new();
         if active {
@@ -823,7 +836,8 @@ impl Links {
             }
         }
         let is_silent = |link| self.link(link).outstanding > 0 && at >= self.activity(link).heard_at + limits::PEER_PING_MS;
-        let silent = self.used.iter().copied().filter(|&link| is_silent(link) && self.is_heartbeat_due(link, at));
+        let silent = self.used.iter().copied().filter(|&link| is_silent(link) || self.is_on_trial(link));
+        let silent = silent.filter(|&link| self.is_heartbeat_due(link, at));
         let silent: ArrayVec<LinkId, 16> = silent.filter(|link| !due.contains(link)).take(16).collect();
         due.extend(silent);
         due.iter().for_each(|&link| self.activity_mut(link).pinged_at = at);
@@ -831,7 +845,8 @@ impl Links {
     }
 
     fn is_heartbeat_due(&self, link: LinkId, at: Monotonic) -> bool {
-        self.link(link).state == LinkState::Up && at >= self.activity(link).pinged_at + limits::PEER_PING_MS
+        (self.link(link).state == LinkState::Up || self.is_on_trial(link))
+            && at >= self.activity(link).pinged_at + limits::PEER_PING_MS
     }
 
     /// Connects the overlapping links that are idle, and retries those that are down. For a core that needs leases.

@@ -28,7 +28,7 @@ use crate::cluster::links::LinkState;
 use crate::cluster::mistakes::planted;
 use crate::cluster::state::operations::OperationId;
 use crate::cluster::view::PeerId;
-use crate::cluster::{Cluster, Origin, PeerRequest, Turn, blocking, leases};
+use crate::cluster::{Cluster, Origin, PeerRequest, Turn, blocking, heartbeat};
 use crate::command::{Command, Effect, Value};
 use crate::engine::notify::near_cache::{Change, OWN_READER, OWN_SUBSCRIBER, ReaderId};
 use crate::key::Key;
@@ -425,7 +425,7 @@ pub(super) fn ask_for_leases(turn: &mut Turn<'_>) {
     let links = &turn.cluster.links;
     let overlapping = links.others().flat_map(|node| links.overlapping(node));
     let up: Vec<_> = overlapping.filter(|&link| links.link(link).state == LinkState::Up).collect();
-    up.into_iter().for_each(|link| leases::request(turn, link));
+    up.into_iter().for_each(|link| heartbeat::send(turn, link));
 }
 
 fn poll(turn: &mut Turn<'_>, id: ReaderId, from: PeerRequest) -> Option<Buffer> {

@@ -25,6 +25,8 @@ use arrayvec::ArrayVec;
 
 use self::fetch::Fetched;
 use self::send::Destination;
+use super::coordinator::{false_misses, majority};
+use super::heartbeat::Vote;
 use super::links::{LinkId, Reach};
 use super::mistakes::planted;
 use super::reply::{self, with_command, with_plain_key};
@@ -120,6 +122,41 @@ pub(super) fn abandon(turn: &mut Turn<'_>, id: OperationId) {
     let lacking: ArrayVec<PeerId, REDUNDANCY_MAX> =
         owners.iter().copied().filter(|owner| *owner != me && !placed.contains(owner)).collect();
     with_command(turn, id, |turn, execute| hint(turn, &execute.command, version, &lacking));
+    let vote = if lacking.is_empty() { Vote::Yes } else { may_acknowledge(turn, id) };
+    acknowledge(turn, id, vote);
+}
+
+/// Ends a write that an owner lacks, once it is known whether this node is still in the majority.
+#[cold]
+fn finish_without_owner(turn: &mut Turn<'_>, id: OperationId) {
+    match may_acknowledge(turn, id) {
+        Vote::Open => {
+            turn.cluster.active_now(turn.at);
+            turn.op(id).into_iter().for_each(|op| op.write_state().is_unsure = true);
+            turn.cluster.operations.park(id);
+        }
+        vote => acknowledge(turn, id, vote),
+    }
+}
+
+/// Whether a write that an owner lacks may be acknowledged. If this node was cut off meanwhile, the majority's writes will replace it.
+fn may_acknowledge(turn: &mut Turn<'_>, id: OperationId) -> Vote {
+    let Some(op) = turn.op(id).filter(|op| !op.is_answered()) else { return Vote::Yes };
+    let (hash, is_alone) = (op.hash, op.write_state().placed.is_empty());
+    match false_misses::needs_majority(turn, id) && !planted!(turn.cluster.options, LoneWriteAcknowledged) {
+        false => Vote::Yes,
+        true if is_alone => Vote::No,
+        true => majority::vote(turn, hash),
+    }
+}
+
+/// Replies to a write that may have fewer replicas than it should, and notes their number for WAIT.
+fn acknowledge(turn: &mut Turn<'_>, id: OperationId, vote: Vote) {
+    let Some(placed_count) = turn.op(id).map(|op| op.write_state().placed.len()) else { return };
+    if vote != Vote::Yes {
+        return reply::fail(turn, id, Error::Interrupted);
+    }
+    turn.cluster.fewest_replicas = Some(turn.cluster.fewest_replicas.map_or(placed_count, |count| count.min(placed_count)));
     reply::finish(turn, id);
 }
 
@@ -336,7 +373,8 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
         return match (write.is_unsure, write.has_met_full) {
             (true, _) => copy(turn, id),
             (false, true) => finish_beside_full_node(turn, id),
-            (false, false) => reply::finish(turn, id),
+            (false, false) if write.missing.is_empty() => reply::finish(turn, id),
+            (false, false) => finish_without_owner(turn, id),
         };
     };
     turn.cluster.figures.conflicts += 1;

@@ -97,6 +97,8 @@ pub(crate) enum Gate {
     Behind,
     /// The log is at its size limit. Writes are refused, except those that remove data: only they can free space.
     Full,
+    /// The same, because the disk has no space.
+    DiskFull,
     /// Writes are refused, although this core's log works.
     Closed,
     /// Writes are refused, and nothing becomes durable.
@@ -244,8 +246,13 @@ impl Engine {
         match self.journal.gate {
             Gate::Open => Ok(()),
             Gate::Behind => Err(Fault::Busy),
-            Gate::Full | Gate::Closed | Gate::Failed => Err(Fault::Line(DISK_FAILED)),
+            Gate::Full | Gate::DiskFull | Gate::Closed | Gate::Failed => Err(Fault::Line(DISK_FAILED)),
         }
+    }
+
+    /// Whether this core's log, or that of another core, cannot be written for a fault of the disk.
+    pub(crate) fn has_failed_log(&self) -> bool {
+        matches!(self.journal.gate, Gate::DiskFull | Gate::Closed | Gate::Failed)
     }
 
     /// Whether the disk takes a flush or a delete now. Unlike other writes, these continue while the log is at its size limit.
@@ -253,7 +260,7 @@ impl Engine {
     /// # Errors
     /// The errors of `may_write`.
     pub fn may_remove(&self) -> Result<(), Fault> {
-        if self.journal.gate == Gate::Full { Ok(()) } else { self.may_write() }
+        if matches!(self.journal.gate, Gate::Full | Gate::DiskFull) { Ok(()) } else { self.may_write() }
     }
 
     /// Whether writes are `Busy` because of the disk.
@@ -375,7 +382,7 @@ impl Engine {
                 .spec(call.number)
                 .is_some_and(|spec| REMOVING.iter().any(|word| spec.name.contains(word)) && !spec.name.contains("push"))
         };
-        self.journal.gate == Gate::Full
+        matches!(self.journal.gate, Gate::Full | Gate::DiskFull)
             && match (command.verb, command.value) {
                 (Verb::Delete(delete), _) => !delete.invalidate && !delete.drop_value,
                 (Verb::Call(call), Value::Bytes(words)) if call.number == Call::EXEC => {

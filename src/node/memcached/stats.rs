@@ -708,7 +708,7 @@ mod tests {
         // The same for `with_crossing`.
         expected.push("crossing");
         // The same for `RingOptions::settings`.
-        expected.extend(["expect_nodes", "left_file", "failure_timeout"]);
+        expected.extend(["expect_nodes", "left_file", "failure_timeout", "minority"]);
         // The same for `ordered::figures::with_settings`.
         expected.extend(["ordered_prefix", "ordered_memory", "ordered_copies", "ordered_reads", "ordered_ack"]);
         let mut hidden: Vec<&str> = hidden.collect();

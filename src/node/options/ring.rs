@@ -1,4 +1,4 @@
-//! The options of a ring that a supervisor runs: its founding, a leave that lasts, and the failure timeout.
+//! The options of a ring that a supervisor runs: its founding, a leave that lasts, the failure timeout, and a minority's answers.
 //!
 //! Lives here: their checks. Not here: names and bounds (`table`), their effect (`ring::founding`, `ring::left_file`, `cluster::links`).
 
@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use super::Options;
 use super::mistakes::{Mistake, conflict};
 use super::values::Values;
+use crate::cluster::Cluster;
 use crate::limits;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] = &["expect_nodes", "left_file", "failure_timeout"];
+pub(super) const NAMES: &[&str] = &["expect_nodes", "left_file", "failure_timeout", "minority"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RingOptions {
@@ -20,11 +21,19 @@ pub(crate) struct RingOptions {
     /// `--drain_delay`, which also passes between a leave and the wait at the `left_file`.
     pub drain_delay_ms: u64,
     pub failure_timeout_ms: u64,
+    /// `--minority serve`.
+    pub serves_in_minority: bool,
 }
 
 impl Default for RingOptions {
     fn default() -> Self {
-        Self { expected_count: None, left_file: None, drain_delay_ms: 0, failure_timeout_ms: limits::PEER_SILENCE_MS_MAX }
+        Self {
+            expected_count: None,
+            left_file: None,
+            drain_delay_ms: 0,
+            failure_timeout_ms: limits::PEER_SILENCE_MS_MAX,
+            serves_in_minority: false,
+        }
     }
 }
 
@@ -49,15 +58,23 @@ impl RingOptions {
             left_file,
             drain_delay_ms: u64::from(options.drain_delay_s) * 1000,
             failure_timeout_ms: values.number("failure_timeout"),
+            serves_in_minority: values.text("minority") == Some("serve"),
         })
     }
 
+    /// Gives a core's part of the ring these options.
+    pub(crate) fn configure(&self, cluster: &mut Cluster) {
+        cluster.links.set_failure_timeout(self.failure_timeout_ms);
+        cluster.serves_in_minority = self.serves_in_minority;
+    }
+
     /// The lines of `stats settings`.
-    pub(crate) fn settings(&self) -> [(String, String); 3] {
+    pub(crate) fn settings(&self) -> [(String, String); 4] {
         [
             ("pbcache_expect_nodes".into(), self.expected_count.map_or("none".into(), |count| count.to_string())),
             ("pbcache_left_file".into(), if self.left_file.is_some() { "given" } else { "none" }.into()),
             ("pbcache_failure_timeout".into(), self.failure_timeout_ms.to_string()),
+            ("pbcache_minority".into(), if self.serves_in_minority { "serve" } else { "refuse" }.into()),
         ]
     }
 }

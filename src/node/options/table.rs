@@ -332,6 +332,9 @@ pub const ROWS: &[Row] = &[
     row(RING, "failure_timeout", One("MILLISECONDS"), "500")
         .bounds(Number(limits::PEER_SILENCE_MS_MAX, crate::cluster::links::FAILURE_TIMEOUT_MS_MAX))
         .doc("Silence after which another node counts as down. Raise it where CPUs are throttled; requests for a dead node's keys wait as long."),
+    row(RING, "minority", One("MODE"), "refuse")
+        .bounds(Words(&["refuse", "serve"]))
+        .doc("Whether nodes without a majority refuse commands that build on a kept value (`keep`, -M). With `serve`, a network split can lose acknowledged writes. Give all nodes the same."),
     row(RING, "removal_after", One("SECONDS"), "900")
         .bounds(Number(0, 30 * 24 * 3600))
         .note(", 0 for never")

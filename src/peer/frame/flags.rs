@@ -5,7 +5,7 @@
 //!   EXECUTE    time for the transfer ..         follows  repeated  passed on
 //!   REPLY                                                                                more
 //!   REFUSED                                                                   overtaken
-//!   DONE       lease                     clean  settled  gave all  whole      dropped
+//!   DONE       lease      log failed     clean  settled  gave all  whole      dropped
 //!   FOUND      lease      authoritative  clean  settled  gave all  whole      dropped    apart
 //!   PUT        count of uses ..
 //!   PUTS       new
@@ -119,6 +119,12 @@ flags! {
         WHOLE = 32,
         /// The sender has dropped all items that it does not own.
         DROPPED = 64,
+    }
+
+    /// Flags of a `Done`, beside its [`ReportFlags`].
+    struct DoneFlags {
+        /// The sender's log takes no writes, and other nodes have replicas of its keys. Releases before 0.10.16 neither set nor read it.
+        LOG_FAILED = 2,
     }
 
     /// Flags of a `Found`, beside its [`ReportFlags`].

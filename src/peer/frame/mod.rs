@@ -52,7 +52,7 @@ pub use flags::{
     BeginFlags, ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, PutsFlags, RefusedFlags, ReplyFlags, ReportFlags,
     VersionsFlags, part_uses,
 };
-pub(crate) use flags::{TRANSFER_MS_MAX, TRANSFER_UNIT_MS};
+pub(crate) use flags::{DoneFlags, TRANSFER_MS_MAX, TRANSFER_UNIT_MS};
 
 old_paths!(peer::frame);
 
@@ -100,7 +100,7 @@ kinds! {
     Fetch = 3,
     /// Flush everything below a version.
     Fence = 4,
-    /// Are you there, and do you hold anything for me?
+    /// Are you there, and do you hold anything for me? Its value and that of its `Done` may list nodes that are down.
     Sync = 5,
     /// Partitions follow whole: what is older than a version and does not follow is not to be trusted.
     Begin = 6,
@@ -196,6 +196,8 @@ pub fn is_full(response: &Frame<'_>) -> bool {
 
 /// `Head::hops` of a replayed copy. Copies are never forwarded, and their flags hold the count of uses.
 pub(crate) const HOPS_REPLAYED: u8 = 1;
+/// `Head::hops` of a `Done` or `Found` whose sender has declared its receiver down. The flags of a `Found` are all taken.
+pub(crate) const HOPS_RECEIVER_DOWN: u8 = 1;
 /// Milliseconds of one unit of `Head::life`.
 pub const LIFE_UNIT_MS: u64 = 2;
 
@@ -210,7 +212,8 @@ pub struct Head {
     pub kind: Kind,
     /// Their meaning depends on the kind: see [`ExecuteFlags`] and its relatives.
     pub flags: u8,
-    /// Of an `Execute`: nodes that it has passed. Of a copy: 1 if it is replayed, 0 for a new write.
+    /// Of an `Execute`: nodes that it has passed. Of a copy: 1 if it is replayed, 0 for a new write. Of a `Done` or
+    /// `Found`: 1 if its sender has declared its receiver down.
     pub hops: u8,
     /// Of an `Execute`: how long it may be executed after `heard_ms`, in units of `LIFE_UNIT_MS`.
     pub life: u8,

@@ -355,14 +355,14 @@ impl Peer {
         if let Side::Calling(link) = self.side {
             self.check_callee(link, &identity, context)?;
             self.side = Side::Outbound(link);
-            if let Some(member) = member_at(context, link) {
-                context.mesh.shared.services.outages.handle_link_up(member);
-            }
             if let Some(mut turn) = context.turn() {
                 if let Some(agreement) = self.stream.agreement() {
                     turn.cluster.links.handle_link_agreement(link, &identity, agreement);
                 }
                 turn.handle_link_up(link, &identity);
+            }
+            if let Some(member) = member_at(context, link).filter(|_| probation_cause(context, link).is_none()) {
+                context.mesh.shared.services.outages.handle_link_up(member);
             }
             return Ok(());
         }
@@ -399,7 +399,7 @@ impl Peer {
             });
             return result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0));
         };
-        let result = stream.frames(fresh, (arena, Horizon::at(*now)), &mut |frame, output| {
+        let result = stream.frames(fresh, (arena, turn.horizon()), &mut |frame, output| {
             // Read the clock per frame: the process may have stalled since the last one, and senders may have given up.
             turn.at = mesh.shared.clock.at();
             match side {
@@ -584,6 +584,17 @@ const BUSY: &str = "it is busy; ask again";
 /// The refusal of a node without a member table. Other nodes match its first words.
 pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ringnode), or it has no ring: start all nodes with --join to change \
       the ring while it runs; the admin page and `stats ring` show the members";
+
+/// Logs the outage of a member whose link the cluster has closed because that member is slow, or its log has failed.
+pub(in crate::runtime) fn log_probation(context: &Context, link: LinkId) {
+    if let Some((member, cause)) = member_at(context, link).zip(probation_cause(context, link)) {
+        context.mesh.shared.services.outages.handle_link_error(member, cause);
+    }
+}
+
+fn probation_cause(context: &Context, link: LinkId) -> Option<&'static str> {
+    context.shard.cluster.as_ref()?.links.probation_cause(link)
+}
 
 /// Handles a link that failed to connect or was lost. Logs the outage, unless `quiet`.
 pub(in crate::runtime) fn lose_link(context: &mut Context, link: LinkId, why: &str, quiet: bool) {

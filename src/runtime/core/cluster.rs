@@ -25,7 +25,7 @@ use crate::command::Value;
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
 use crate::routing::{ShardId, Ticket};
-use crate::runtime::connection::peer::{Peer, lose_link};
+use crate::runtime::connection::peer::{Peer, log_probation, lose_link};
 use crate::runtime::connection::{Connection, Flow};
 use crate::runtime::context::Sent;
 use crate::runtime::mesh::record::ReplyBytes;
@@ -151,6 +151,7 @@ impl Core {
         while let Some(output) = outputs.next() {
             match output {
                 Output::HangUp(link) => {
+                    log_probation(&self.context, link);
                     if let Some((id, _)) = self.bridge.socket_of(link).take() {
                         self.bridge.hang_up.push(id);
                     }

@@ -277,7 +277,7 @@ impl Disk {
             Some(trouble) if !matches!(trouble, Trouble::Bound { .. }) => Gate::Failed,
             _ if self.refuses_writes => Gate::Closed,
             Some(_) if self.log.has_buffer() => Gate::Full,
-            None if self.takes_only_deletes && self.log.has_buffer() => Gate::Full,
+            None if self.takes_only_deletes && self.log.has_buffer() => Gate::DiskFull,
             // Clients that fill the buffers in each turn would let the log, and so the time of a start, follow the flash.
             None if self.owed_bytes > 0 && self.has_work() => Gate::Behind,
             None if self.log.has_room(self.at) => Gate::Open,

@@ -144,6 +144,8 @@ pub struct World {
     pub cut: Vec<Vec<bool>>,
     /// Added to every delay, at most, in milliseconds.
     pub jitter_ms: u64,
+    /// `lag_ms[a][b]`: added to the delay of all that a sends to b.
+    pub lag_ms: Vec<Vec<u64>>,
     pub(super) connections: Vec<Connection>,
     events: BinaryHeap<Reverse<(u64, u64)>>,
     payloads: BTreeMap<u64, Event>,
@@ -196,6 +198,7 @@ impl World {
             begins_with: BTreeMap::new(),
             cut: vec![vec![false; plan.nodes + plan.spare]; plan.nodes + plan.spare],
             jitter_ms: 2,
+            lag_ms: vec![vec![0; plan.nodes + plan.spare]; plan.nodes + plan.spare],
             connections: Vec::new(),
             events: BinaryHeap::new(),
             payloads: BTreeMap::new(),
@@ -569,7 +572,7 @@ impl World {
             incarnations: [self.nodes[node].incarnation, self.nodes[to.0].incarnation],
         });
         self.open_links.insert((node, core, link.0), connection);
-        let delay = 2 * self.delay();
+        let delay = 2 * self.delay() + self.lag_ms[node][to.0] + self.lag_ms[to.0][node];
         let event = if self.nodes[to.0].alive { Event::Connected(connection) } else { Event::Refused(connection) };
         self.at(self.now + delay, event);
     }
@@ -608,7 +611,9 @@ impl World {
     }
 
     fn send_piece(&mut self, connection: usize, back: bool, bytes: Vec<u8>) {
-        let delay = self.delay() + bytes.len() as u64 / BYTES_PER_MS;
+        let Connection { from, to, .. } = self.connections[connection];
+        let lag_ms = if back { self.lag_ms[to.0][from.0] } else { self.lag_ms[from.0][to.0] };
+        let delay = self.delay() + lag_ms + bytes.len() as u64 / BYTES_PER_MS;
         let now = self.now;
         (now, connection, back, &bytes).hash(&mut self.traffic);
         let pipe = self.pipe(connection, back);

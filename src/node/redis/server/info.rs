@@ -372,10 +372,14 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// On how many other nodes a write is when it is answered: for `WAIT`.
+/// The number of other nodes that have confirmed all writes that this node has acknowledged: for `WAIT`.
 pub(crate) fn copies_elsewhere(node: &NodeState) -> usize {
     let Some(view) = node.ring.view() else { return 0 };
-    if node.options.ack == crate::cluster::Ack::One { 0 } else { view.ring.redundancy().min(view.nodes.len()) - 1 }
+    if node.options.ack == crate::cluster::Ack::One || view.ring.redundancy() == 1 {
+        return 0;
+    }
+    let counts = node.cores.ask(|core| core.context.shard.cluster.as_ref().map(|cluster| cluster.confirmed_replicas_count()));
+    counts.into_iter().min().flatten().unwrap_or(0)
 }
 
 /// `MEMORY STATS | DOCTOR | PURGE | MALLOC-STATS`.

@@ -1,0 +1,117 @@
+//! Lets only one side of a split build on the value of a kept key, so that a minority cannot erase the work of the majority.
+//!
+//! ```text
+//!   before a command   more than half of the data nodes treat this node as up          else it is refused
+//!   at a stand-in      every reachable node has also declared the nodes ahead down     else it is refused
+//!   before its reply   another node has the write, and the majority is still there     else it "may have been executed"
+//! ```
+//!
+//! A node that has told a stand-in that the coordinator is down tells the coordinator so too, for as long as the stand-in may act
+//! on it (`heartbeat`). Any two majorities share a node, so at most one of the two executes. This is no consensus: nothing is
+//! rolled back, and plain sets and deletes are not concerned.
+//!
+//! Lives here: these rules. Not here: the reports of the peers (`heartbeat`), the commands that need them (`false_misses`).
+
+use crate::cluster::heartbeat::Vote;
+use crate::cluster::links::LinkId;
+use crate::cluster::mistakes::planted;
+use crate::cluster::view::PeerId;
+use crate::cluster::{Cluster, Turn};
+use crate::key::{Key, database_of};
+
+/// The next step of a command that builds on a kept value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Execute,
+    /// Some peers have yet to report.
+    Wait,
+    /// A node ahead of this one in the key's ranking may be up.
+    Reroute,
+    Refuse,
+}
+
+/// Whether a first owner has the majority for all its keys, or needs none.
+#[inline(always)]
+pub(super) fn is_certain(turn: &Turn<'_>) -> bool {
+    !turn.engine.has_precious() || turn.cluster.leases.all_peers_up(turn.at)
+}
+
+/// Whether the rules apply to a key. Under `--conflicts keep` and `reload`, the user wants both sides of a split to write.
+pub(in crate::cluster) fn applies(turn: &Turn<'_>, key: &Key<'_>) -> bool {
+    let Cluster { view, splits, serves_in_minority, options, .. } = &*turn.cluster;
+    let place = database_of(key.bytes).0;
+    !(*serves_in_minority || planted!(options, MinorityServes))
+        && view.ring.redundancy() > 1
+        && view.ring.members().len() >= NODES_MIN
+        && turn.engine.is_precious(key)
+        && !(splits.report.keeps(place) || splits.report.reloads(place))
+}
+
+/// Judges a command on a key to which the rules apply. Its peers have been read.
+pub(super) fn judge(turn: &Turn<'_>, hash: u64) -> Verdict {
+    let Cluster { view, links, failure_reports, options, .. } = &*turn.cluster;
+    let majority = vote(turn, hash);
+    if majority == Vote::No {
+        return Verdict::Refuse;
+    }
+    let mut is_open = majority == Vote::Open;
+    let ahead = view.ranking(turn.bucket_of(hash)).take_while(|&node| node != view.me);
+    // A node that has announced its stop coordinates nothing.
+    for node in ahead.filter(|&node| !links.has_ended(node) && !planted!(options, StandInUnconfirmed)) {
+        if !links.is_given_up(link_to(turn, node, hash)) {
+            // While views differ, the two nodes would pass the command back and forth.
+            if turn.cluster.is_changing() {
+                continue;
+            }
+            return Verdict::Reroute;
+        }
+        let witnesses =
+            links.others().filter(|&other| links.has_failure_reports(other)).map(|other| link_to(turn, other, hash));
+        for link in witnesses.filter(|&link| !links.is_given_up(link)) {
+            match failure_reports.confirms_down(links, link, node, turn.at) {
+                Vote::Yes => {}
+                Vote::Open => is_open = true,
+                Vote::No => return Verdict::Refuse,
+            }
+        }
+    }
+    if is_open { Verdict::Wait } else { Verdict::Execute }
+}
+
+/// Whether this node is in the majority. During a change it must be in that of both layouts, since two nodes may each know only one.
+pub(in crate::cluster) fn vote(turn: &Turn<'_>, hash: u64) -> Vote {
+    let Cluster { view, links, failure_reports, .. } = &*turn.cluster;
+    let is_in_doubt = |link| links.is_given_up(link) || failure_reports.has_rejected_us(link);
+    // Any node that could stand in has then granted a lease or answered a fetch, so a calm ring waits for no report.
+    if !links.others().any(|node| is_in_doubt(link_to(turn, node, hash))) {
+        return Vote::Yes;
+    }
+    let serving = vote_of(turn, hash, |node| view.index_of(node).is_some());
+    let next = view.target.as_ref().map_or(Vote::Yes, |target| vote_of(turn, hash, |node| target.has(node)));
+    [Vote::No, Vote::Open].into_iter().find(|vote| [serving, next].contains(vote)).unwrap_or(Vote::Yes)
+}
+
+/// The vote of the nodes of one layout.
+fn vote_of(turn: &Turn<'_>, hash: u64, is_voter: impl Fn(PeerId) -> bool) -> Vote {
+    let Cluster { view, links, failure_reports, .. } = &*turn.cluster;
+    let (mut voters_count, mut yes_count, mut no_count) = (0, 0, 0);
+    for node in view.nodes.iter().map(|node| node.peer).filter(|&node| is_voter(node)) {
+        let vote =
+            if node == view.me { Vote::Yes } else { failure_reports.accepts_us(links, link_to(turn, node, hash), turn.at) };
+        voters_count += 1;
+        yes_count += usize::from(vote == Vote::Yes);
+        no_count += usize::from(vote == Vote::No);
+    }
+    match () {
+        () if voters_count < NODES_MIN || 2 * yes_count > voters_count => Vote::Yes,
+        () if 2 * no_count >= voters_count => Vote::No,
+        () => Vote::Open,
+    }
+}
+
+fn link_to(turn: &Turn<'_>, node: PeerId, hash: u64) -> LinkId {
+    turn.cluster.links.link_of(node, hash, turn.buckets())
+}
+
+/// The smallest ring in which a majority survives the death of a node.
+const NODES_MIN: usize = 3;

@@ -1,0 +1,229 @@
+//! Sends and answers heartbeats, which carry leases and failure reports.
+//!
+//! ```text
+//!   SYNC  the nodes that we have declared down   -->   the peer checks its own links to them
+//!   DONE  the nodes that it has declared down    <--   it will treat them as down for one more lease
+//!   DONE, FOUND  "I have declared you down"      <--   instead of a lease
+//! ```
+//!
+//! Only a core with kept keys sends a list, and only while a node is down. A calm ring sends the same bytes as without reports.
+//!
+//! Lives here: these frames, and the last reports of each peer. Not here: leases (`leases`), the verdict on a slow peer
+//! (`links::probation`), the commands that the reports allow (`coordinator::majority`).
+
+use std::collections::BTreeMap;
+
+use super::links::{LinkId, Links, Symptom};
+use super::replication::commit;
+use super::state::requests::{Purpose, Request};
+use super::view::{PeerId, View};
+use super::{Cluster, Turn};
+use crate::command::Value;
+use crate::limits;
+use crate::peer::frame::{self, DoneFlags, Frame, Kind};
+use crate::peer::near_cache::HAS_READERS;
+use crate::time::Monotonic;
+
+/// The failure reports that a core has received and given.
+#[derive(Default)]
+pub(super) struct FailureReports {
+    /// By link; only those of a core with kept keys.
+    received: Vec<PeerReport>,
+    /// For each node that we have reported as down, the time until which another node may act on that.
+    reported_until: BTreeMap<PeerId, Monotonic>,
+}
+
+/// The last statements of the core at the other end of a link.
+#[derive(Default)]
+struct PeerReport {
+    /// It has not declared this node down.
+    accepts_us: Statement,
+    /// It has declared all nodes down that this core has.
+    agrees: Statement,
+    /// The nodes that it has declared down, as of `agrees`.
+    down: Vec<PeerId>,
+}
+
+/// A peer's last word on one question. It counts for one lease from the request.
+#[derive(Clone, Copy, Default)]
+struct Statement {
+    valid_until: Monotonic,
+    /// The start of its present run of denials.
+    denied_since: Option<Monotonic>,
+}
+
+/// A peer's position on a question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote {
+    Yes,
+    /// It has not answered recently, or may be about to change its answer.
+    Open,
+    No,
+}
+
+impl Statement {
+    fn note(&mut self, is_yes: bool, sent_at: Monotonic) {
+        let denied_since = self.denied_since.filter(|_| sent_at < self.valid_until).unwrap_or(sent_at);
+        *self = Self { valid_until: sent_at + limits::PEER_LEASE_MS, denied_since: (!is_yes).then_some(denied_since) };
+    }
+
+    fn vote(self, links: &Links, at: Monotonic) -> Vote {
+        match self.denied_since {
+            _ if at >= self.valid_until => Vote::Open,
+            None => Vote::Yes,
+            Some(since) if at < since + DENIAL_MS + links.extra_ms() => Vote::Open,
+            Some(_) => Vote::No,
+        }
+    }
+}
+
+impl FailureReports {
+    fn of(&self, link: LinkId) -> Option<&PeerReport> {
+        self.received.get(link.0 as usize)
+    }
+
+    /// Whether the last response over a link, however old, said that this node is down.
+    pub(super) fn has_rejected_us(&self, link: LinkId) -> bool {
+        self.of(link).is_some_and(|report| report.accepts_us.denied_since.is_some())
+    }
+
+    /// Whether the core at the other end of a link treats this node as up.
+    pub(super) fn accepts_us(&self, links: &Links, link: LinkId, at: Monotonic) -> Vote {
+        match self.of(link) {
+            _ if links.is_given_up(link) => Vote::No,
+            Some(report) => report.accepts_us.vote(links, at),
+            None => Vote::Open,
+        }
+    }
+
+    /// Whether the core at the other end of a link treats a node as down.
+    pub(super) fn confirms_down(&self, links: &Links, link: LinkId, node: PeerId, at: Monotonic) -> Vote {
+        match self.of(link) {
+            Some(report) if report.down.contains(&node) && at < report.agrees.valid_until => Vote::Yes,
+            Some(report) if report.agrees.vote(links, at) == Vote::No => Vote::No,
+            _ => Vote::Open,
+        }
+    }
+}
+
+/// Sends a heartbeat over a link, which asks for a lease.
+pub(super) fn send(turn: &mut Turn<'_>, link: LinkId) {
+    if !turn.cluster.requests.has_room(&turn.cluster.links, link) {
+        return;
+    }
+    let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
+    let flags = if turn.cluster.readers.has_sessions() { HAS_READERS } else { 0 };
+    let links = &turn.cluster.links;
+    let asks = turn.engine.has_precious() && links.has_failure_reports(links.link(link).node);
+    let list = if asks { encode(&turn.cluster.view, suspects(links)) } else { Vec::new() };
+    let request = Request::with_value(link, Kind::Sync, Value::Bytes(&list), Purpose::Sync).with_flags(flags);
+    turn.cluster.send(request, moment, |output| frame::write_version(committed_through, output));
+}
+
+/// Asks for the clock of a core that commands wait to be sent to.
+pub(super) fn request_clock(turn: &mut Turn<'_>, link: LinkId) {
+    turn.cluster.links.need(link, turn.at);
+    if turn.cluster.links.may_request_clock(link, turn.at) {
+        send(turn, link);
+    }
+}
+
+/// The value of the response to a heartbeat: those of the nodes in its list that are down for this core too.
+pub(super) fn confirm(turn: &mut Turn<'_>, heartbeat: &Frame<'_>) -> Vec<u8> {
+    let (at, me, mut confirmed) = (turn.at, turn.me(), Vec::new());
+    let Cluster { view, links, leases, failure_reports, active_at, .. } = &mut *turn.cluster;
+    for node in decode(view, heartbeat).into_iter().filter(|&node| node != me) {
+        if links.overlapping(node).all(|link| links.is_given_up(link)) && at >= leases.granted_until(node) {
+            failure_reports.reported_until.insert(node, at + limits::PEER_LEASE_MS);
+            confirmed.push(node);
+        } else {
+            // An idle core would never find out.
+            *active_at = at;
+        }
+    }
+    encode(&turn.cluster.view, confirmed.into_iter())
+}
+
+/// The hop count of a `Done` or `Found` to a node, which says whether that node counts as down here.
+pub(super) fn hops_for(turn: &Turn<'_>, node: Option<PeerId>) -> u8 {
+    let Cluster { links, failure_reports, .. } = &*turn.cluster;
+    let is_down = |node: PeerId| {
+        let is_reported = failure_reports.reported_until.get(&node).is_some_and(|&until| turn.at < until);
+        (is_reported || links.is_given_up(links.link_of(node, turn.own_hash(), turn.buckets())))
+            && links.has_failure_reports(node)
+    };
+    if node.is_some_and(is_down) { frame::HOPS_RECEIVER_DOWN } else { 0 }
+}
+
+/// The flag that has the other nodes fail this core's keys over. With one replica they would be lost; and a change of the ring must
+/// wait for this node, rather than go on without it.
+pub(super) fn log_flag(turn: &Turn<'_>) -> DoneFlags {
+    let may_fail_over = turn.cluster.view.ring.redundancy() > 1 && turn.cluster.view.target.is_none();
+    DoneFlags::LOG_FAILED.when(may_fail_over && turn.engine.has_failed_log())
+}
+
+/// The reason why the response to a heartbeat is bad, if it is.
+pub(super) fn symptom_of(turn: &Turn<'_>, link: LinkId, response: &Frame<'_>, sent_at: Monotonic) -> Option<Symptom> {
+    // This node could take none of its writes, and where all disks are full, clients must reach every node to delete.
+    if response.head.kind == Kind::Done && DoneFlags::LOG_FAILED.is_in(&response.head) && !turn.engine.has_failed_log() {
+        return Some(Symptom::LogFailed);
+    }
+    turn.cluster.links.is_late(link, sent_at, turn.at).then_some(Symptom::Late)
+}
+
+/// Records the reports in a `Done` or `Found`.
+pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'_>, purpose: &Purpose, sent_at: Monotonic) {
+    if !turn.engine.has_precious() {
+        return;
+    }
+    let Cluster { view, links, failure_reports: FailureReports { received, .. }, .. } = &mut *turn.cluster;
+    let index = link.0 as usize;
+    if index >= received.len() {
+        received.resize_with(index + 1, PeerReport::default);
+    }
+    let report = &mut received[index];
+    report.accepts_us.note(response.head.hops != frame::HOPS_RECEIVER_DOWN, sent_at);
+    if matches!(purpose, Purpose::Sync) {
+        report.down = decode(view, response);
+        report.agrees.note(suspects(links).all(|node| report.down.contains(&node)), sent_at);
+    }
+}
+
+/// The nodes that this core has declared down for some of its keys.
+fn suspects(links: &Links) -> impl Iterator<Item = PeerId> + '_ {
+    links.lost_nodes().filter(|&node| links.overlapping(node).any(|link| links.is_given_up(link)))
+}
+
+/// Encodes nodes as the hashes of their ids, eight bytes each.
+fn encode(view: &View, nodes: impl Iterator<Item = PeerId>) -> Vec<u8> {
+    nodes.filter_map(|node| view.node(node)).take(LIST_COUNT_MAX).flat_map(|node| node.node_hash.to_le_bytes()).collect()
+}
+
+/// The members in a frame's list.
+fn decode(view: &View, frame: &Frame<'_>) -> Vec<PeerId> {
+    let hashes = frame.list().unwrap_or_default().as_chunks().0.iter().take(LIST_COUNT_MAX);
+    hashes.filter_map(|bytes| view.peer_with_hash(u64::from_le_bytes(*bytes))).collect()
+}
+
+/// Most nodes in a list: half of the largest ring.
+const LIST_COUNT_MAX: usize = 512;
+const _: () = assert!(8 * LIST_COUNT_MAX <= limits::INLINE_VALUE_BYTES_MAX);
+/// The time for which a peer's denial may be only its delay, in milliseconds: it needs a failure timeout to notice a death, and a
+/// backoff to notice a return.
+const DENIAL_MS: u64 = limits::PEER_BACKOFF_MS_MAX + limits::PEER_SILENCE_MS_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::view::Entry;
+    use crate::placement::NodeId;
+
+    /// Nodes of other releases send and read these bytes.
+    #[test]
+    fn failure_reports_keep_their_bytes() {
+        let entry = |id| Entry { id: NodeId::new(id).unwrap(), address: format!("{id}:1"), weight: 1, zone: String::new() };
+        let view = View::new(&["a", "b"].map(entry), &entry("a").id, 64, 2).unwrap();
+        assert_eq!(encode(&view, view.others()), [0; 8]);
+        assert_eq!([frame::HOPS_RECEIVER_DOWN, DoneFlags::LOG_FAILED.bits()], [1, 2]);
+    }
+}

@@ -1,0 +1,144 @@
+//! Declares a peer down that answers, but too late for a lease or without a working log. It returns after a probation.
+//!
+//! ```text
+//!   Up --bad heartbeats for 2 s, while a majority is healthy--> Down --handshake--> trial --good heartbeats for 5 s--> a new link
+//! ```
+//!
+//! Every request needs a lease or a response from each live peer within `PEER_LEASE_MS`, so one slow peer would stop the whole ring.
+//! On trial a link stays `Probing`: it carries only heartbeats, its peer counts as down, and contact from that peer changes nothing.
+//! A core that finds most peers late is the slow one, or the whole ring is busy, so it declares nobody down.
+//!
+//! Lives here: the score of a link's heartbeats, and its probation. Not here: the heartbeats (`heartbeat`), silence (`links`).
+
+use super::{LinkId, LinkState, Links};
+use crate::cluster::view::PeerId;
+use crate::limits;
+use crate::peer::agreement::Feature;
+use crate::time::Monotonic;
+
+/// The reason why the response to a heartbeat is bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Symptom {
+    Late,
+    LogFailed,
+}
+
+/// The record of a link's recent heartbeats.
+#[derive(Default)]
+pub(super) struct Health {
+    /// Grows with the time in which responses are bad, up to `BAD_MS_MAX`, and shrinks twice as fast while they are good.
+    bad_ms: u64,
+    judged_at: Monotonic,
+    probation: Option<Probation>,
+}
+
+#[derive(Clone, Copy)]
+struct Probation {
+    symptom: Symptom,
+    /// The start of the present run of good responses; `None` while the link is not connected.
+    good_since: Option<Monotonic>,
+}
+
+impl Symptom {
+    /// The cause, for the log and `ring status`.
+    pub(in crate::cluster) fn sentence(self) -> &'static str {
+        match self {
+            Self::Late => "it answers too slowly; check its network, CPUs and disk",
+            Self::LogFailed => "its log cannot be written; check its disk",
+        }
+    }
+}
+
+impl Health {
+    pub(super) fn is_on_probation(&self) -> bool {
+        self.probation.is_some()
+    }
+
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.probation.is_some_and(|probation| probation.good_since.is_some())
+    }
+
+    /// Handles the loss of the link. A probation outlasts it.
+    pub(super) fn on_link_lost(&mut self) {
+        self.probation.iter_mut().for_each(|probation| probation.good_since = None);
+    }
+}
+
+impl Links {
+    /// Whether the response to a heartbeat has taken too long. A heartbeat may wait behind a long value.
+    pub(in crate::cluster) fn is_late(&self, link: LinkId, sent_at: Monotonic, at: Monotonic) -> bool {
+        at - sent_at > ROUND_TRIP_MS_MAX && sent_at > self.activity(link).busy_until
+    }
+
+    /// Scores the response to a heartbeat over a link that is up. Returns whether its peer must be declared down.
+    pub(in crate::cluster) fn score(&mut self, link: LinkId, symptom: Option<Symptom>, at: Monotonic) -> bool {
+        let health = &mut self.activity_mut(link).health;
+        // After a pause many responses arrive at once, and count as one.
+        let passed_ms = (at - std::mem::replace(&mut health.judged_at, at)).min(2 * limits::PEER_PING_MS);
+        health.bad_ms = match symptom {
+            None => health.bad_ms.saturating_sub(2 * passed_ms),
+            Some(Symptom::Late) => (health.bad_ms + passed_ms).min(BAD_MS_MAX),
+            Some(Symptom::LogFailed) => BAD_MS_MAX,
+        };
+        symptom.is_some() && health.bad_ms == BAD_MS_MAX && self.may_exclude(self.link(link).node, at)
+    }
+
+    /// Whether the other nodes and this one are a healthy majority. A node of an older release would not learn that it is down.
+    fn may_exclude(&self, node: PeerId, at: Monotonic) -> bool {
+        let is_healthy = |link: LinkId| {
+            let health = &self.activity(link).health;
+            self.link(link).state == LinkState::Up && health.bad_ms < BAD_MS_MAX / 4 && at < health.judged_at + BAD_MS_MAX / 2
+        };
+        let healthy_count = self.others().filter(|&other| other != node && self.overlapping(other).all(is_healthy)).count();
+        self.has_failure_reports(node) && 2 * (healthy_count + 1) > self.others.len() + 1
+    }
+
+    /// Whether a node's release tells, and is told, which nodes are down.
+    pub(in crate::cluster) fn has_failure_reports(&self, node: PeerId) -> bool {
+        self.agreement(node).is_some_and(|agreement| agreement.has(Feature::FailureReports))
+    }
+
+    pub(in crate::cluster) fn begin_probation(&mut self, link: LinkId, symptom: Symptom) {
+        self.activity_mut(link).health.probation = Some(Probation { symptom, good_since: None });
+    }
+
+    /// The reason why a link is on probation, if it is.
+    pub(crate) fn probation_cause(&self, link: LinkId) -> Option<&'static str> {
+        self.activity(link).health.probation.map(|probation| probation.symptom.sentence())
+    }
+
+    /// Handles the handshake of a link. Returns whether it is on probation, and so begins a trial. A restart ends a probation.
+    pub(in crate::cluster) fn begin_trial(&mut self, link: LinkId, incarnation: u64, at: Monotonic) -> bool {
+        let is_same_process = !self.has_died_since(self.link(link).node, incarnation);
+        let probation = self.activity_mut(link).health.probation.as_mut().filter(|_| is_same_process);
+        probation.map(|probation| probation.good_since = Some(at)).is_some()
+    }
+
+    #[inline]
+    pub(in crate::cluster) fn is_on_trial(&self, link: LinkId) -> bool {
+        matches!(self.link(link).state, LinkState::Probing(_)) && self.activity(link).health.is_on_trial()
+    }
+
+    /// Scores the response to a heartbeat of a trial. If the peer has passed, the link is closed, and made again as any other.
+    pub(in crate::cluster) fn score_trial(&mut self, link: LinkId, symptom: Option<Symptom>, at: Monotonic) -> bool {
+        let health = &mut self.activity_mut(link).health;
+        if let Some(symptom) = symptom {
+            health.probation = Some(Probation { symptom, good_since: Some(at) });
+        }
+        let has_passed =
+            health.probation.and_then(|probation| probation.good_since).is_some_and(|since| at >= since + TRIAL_MS);
+        if has_passed {
+            *health = Health::default();
+            self.activity_mut(link).backoff_ms = 0;
+        }
+        has_passed
+    }
+}
+
+/// The longest round trip of a good heartbeat, in milliseconds. A lease counts from its request, and must leave time to be used.
+const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - 50;
+/// The time for which responses may be late, in milliseconds. It is no shorter than any failure timeout, so a pause is never slowness,
+/// and ends before the requests that wait meanwhile.
+const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;
+/// The time for which all responses of a trial must be good, in milliseconds.
+const TRIAL_MS: u64 = 5000;

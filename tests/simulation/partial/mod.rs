@@ -1,0 +1,199 @@
+//! One untidy fault at a time, in a ring with a kept database beside a cache: slow nodes and links, splits, single broken links.
+//!
+//! No invariant is switched off during a fault:
+//!
+//! ```text
+//!   kept counters   no number is given twice; no acknowledged increment is lost; none reads as absent
+//!   progress        5 s after the fault began, the nodes that it does not concern fail no request
+//!   caches          both sides of a split answer
+//! ```
+//!
+//! Lives here: the faults, and the tests. Not here: the clients and the invariants (`load`).
+
+mod load;
+
+use pbcache::call::databases::{Databases, Properties};
+use pbcache::cluster::Mistake;
+
+use self::load::Load;
+use super::stories::plan_of;
+use super::world::{Plan, World};
+use super::{Random, seeds};
+
+/// Each concerns node 0, and some node 1 too.
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    /// So many nodes are cut off from the others.
+    Split(usize),
+    /// Nothing that the node sends arrives.
+    Mute,
+    BrokenLink,
+    /// The node's round trip to all others, in milliseconds.
+    Slow(u64),
+    SlowLink(u64),
+    /// The round trip between all nodes.
+    Distance(u64),
+    /// The node is cut off and connected in turn, each for so many milliseconds.
+    Flapping(u64),
+    Pause,
+    Crash,
+}
+
+impl Fault {
+    fn draw(random: &mut Random, nodes_count: usize) -> Self {
+        // Around the lease, the bound on a good heartbeat, and the failure timeout.
+        let round_trip_ms = [180, 230, 260, 290, 310, 350, 450, 520, 700, 1500][random.below(10) as usize];
+        match random.below(12) {
+            0 | 1 => Self::Split(1 + random.below(nodes_count as u64 / 2) as usize),
+            2 => Self::Mute,
+            3 | 4 => Self::BrokenLink,
+            5 | 6 => Self::Slow(round_trip_ms),
+            7 => Self::SlowLink(round_trip_ms),
+            8 => Self::Distance(20 + random.below(131)),
+            9 => Self::Flapping(200 + random.below(1500)),
+            10 => Self::Pause,
+            _ => Self::Crash,
+        }
+    }
+
+    /// Whether all that `source` sends to `target` is concerned.
+    fn hits(self, source: usize, target: usize) -> bool {
+        match self {
+            Self::Split(count) => (source < count) != (target < count),
+            Self::Mute => source == 0,
+            Self::BrokenLink | Self::SlowLink(_) => source + target == 1,
+            Self::Slow(_) | Self::Flapping(_) => source == 0 || target == 0,
+            Self::Distance(_) => true,
+            Self::Pause | Self::Crash => false,
+        }
+    }
+
+    /// Whether a node must serve all keys.
+    fn spares(self, node: usize) -> bool {
+        match self {
+            Self::Distance(_) => true,
+            // Two nodes may have all replicas of a key. A node that comes and goes takes requests with it each time, like a crash.
+            Self::Split(2..) | Self::Flapping(_) => false,
+            Self::BrokenLink | Self::SlowLink(_) => node > 1,
+            _ => node > 0,
+        }
+    }
+
+    fn set_network(self, world: &mut World, is_on: bool) {
+        let pairs = (0..world.nodes.len()).flat_map(|source| (0..world.nodes.len()).map(move |target| (source, target)));
+        for (source, target) in
+            pairs.filter(|&(source, target)| source != target && self.hits(source, target)).collect::<Vec<_>>()
+        {
+            match self {
+                Self::Slow(ms) | Self::SlowLink(ms) | Self::Distance(ms) => {
+                    world.lag_ms[source][target] = if is_on { ms / 2 } else { 0 }
+                }
+                _ => world.cut[source][target] = is_on,
+            }
+        }
+    }
+
+    fn happen(self, world: &mut World, load: &mut Load, length_ms: u64) {
+        let end = world.now + length_ms;
+        match self {
+            Self::Pause => world.nodes[0].paused_until = end,
+            Self::Crash => world.crash(0),
+            _ => {}
+        }
+        let period_ms = if let Self::Flapping(ms) = self { ms } else { length_ms };
+        for is_on in [true, false].into_iter().cycle() {
+            self.set_network(world, is_on);
+            load.run(world, end.min(world.now + period_ms));
+            if world.now >= end {
+                break;
+            }
+        }
+        self.set_network(world, false);
+        if let Self::Crash = self {
+            world.restart(0);
+        }
+    }
+}
+
+/// The invariants that a ring breaks under a fault.
+fn broken_by(fault: Fault, length_ms: u64, plan: Plan, seed: u64) -> Vec<String> {
+    let mut world = World::new(plan, seed);
+    world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
+    let mut load = Load::begin(&mut world);
+    let start = world.now + 500 + world.random.below(200);
+    load.run(&mut world, start);
+    fault.happen(&mut world, &mut load, length_ms);
+    let end = world.now;
+    // Longer than a probation.
+    load.run(&mut world, end + 9000);
+    let mut broken = load.finish(&mut world);
+    broken.extend(load.failures(start + 5000..end, |node, _| fault.spares(node)));
+    broken.extend(load.failures(start + 2000..end, |_, is_kept| !is_kept && matches!(fault, Fault::Split(_))));
+    broken.extend(load.failures(end + 8000..u64::MAX, |_, _| true));
+    broken
+}
+
+fn run(seed: u64) -> Vec<String> {
+    let mut random = Random(seed);
+    let nodes_count = 3 + random.below(3) as usize;
+    let cores = (0..nodes_count).map(|_| 1 + random.below(3) as u16).collect();
+    let skew_ms =
+        (0..nodes_count).map(|_| if seed.is_multiple_of(2) { 0 } else { random.below(10_000) as i64 - 5000 }).collect();
+    let plan = Plan { skew_ms, ..plan_of(cores, 2 + usize::from(random.below(4) == 0), None) };
+    let (fault, length_ms) = (Fault::draw(&mut random, nodes_count), [600, 1000, 3000, 7000, 7000][random.below(5) as usize]);
+    let name =
+        format!("SIMULATION_SEED={seed}: {fault:?} for {length_ms} ms, cores {:?}, {} replicas", plan.cores, plan.redundancy);
+    broken_by(fault, length_ms, plan, seed).into_iter().take(2).map(|sentence| format!("{name}: {sentence}")).collect()
+}
+
+/// The fault must break no invariant, and with the injected mistake the one that begins with `invariant`.
+#[track_caller]
+fn check(fault: Fault, nodes_count: usize, mistake: Mistake, invariant: &str) {
+    let broken = |mistake| broken_by(fault, 7000, plan_of(vec![1; nodes_count], 2, mistake), 1);
+    assert_eq!(broken(None), [""; 0]);
+    let caught = broken(Some(mistake));
+    assert!(caught.iter().any(|sentence| sentence.starts_with(invariant)), "{mistake:?}: {caught:?}");
+}
+
+/// Symptom: with a round trip of 350 ms to one node, every request at every node failed. Cause: that node was too slow for a lease,
+/// and too quick to count as down. Cure: late heartbeats put it on probation.
+#[test]
+fn a_slow_node_is_no_worse_than_a_dead_one() {
+    check(Fault::Slow(350), 5, Mistake::SlowPeerAwaited, "progress");
+}
+
+/// Symptom: one push at a node that was cut off for 3 s erased 500 jobs of the majority. Cause: both sides built on the stored value,
+/// and the later write won. Cure: a minority refuses.
+#[test]
+fn a_minority_builds_on_no_kept_value() {
+    check(Fault::Split(1), 3, Mistake::MinorityServes, "counters");
+}
+
+#[test]
+fn a_node_that_is_cut_off_calls_no_kept_key_absent() {
+    check(Fault::Split(1), 4, Mistake::MinorityServes, "presence");
+}
+
+#[test]
+fn a_write_that_has_reached_no_other_node_is_not_acknowledged() {
+    check(Fault::Split(1), 3, Mistake::LoneWriteAcknowledged, "counters");
+}
+
+/// Symptom: with one broken link, counters gave numbers twice. Cause: each end took the other for dead, and a third node granted
+/// leases to both. Cure: a stand-in asks the others first.
+#[test]
+fn one_broken_link_makes_no_second_coordinator() {
+    check(Fault::BrokenLink, 3, Mistake::StandInUnconfirmed, "counters");
+}
+
+#[test]
+fn a_ring_whose_nodes_are_all_far_apart_keeps_working() {
+    assert_eq!(broken_by(Fault::Distance(150), 9000, plan_of(vec![2; 3], 2, None), 1), [""; 0]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_invariants_hold_under_one_partial_fault() {
+    let broken: Vec<String> = seeds::fresh(seeds::WHOLE_COUNT).into_iter().flat_map(run).collect();
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
