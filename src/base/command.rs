@@ -411,7 +411,7 @@ pub enum Control<'a> {
     Server(Question<'a>),
     /// `SUBSCRIBE` and its relatives.
     Channels(Channels<'a>),
-    /// `debugtime N|p|r`, only in builds with the feature.
+    /// `debugtime N|sN|p|r`, only in builds with the feature.
     DebugTime { words: &'a [u8] },
 }
 

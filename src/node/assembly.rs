@@ -215,6 +215,7 @@ impl ControlPlane {
         let cross_node =
             txn::start_with(requests.together, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
         let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
+        super::ring::clock_steps::watch(&cores.shared, &published);
         start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
         let facts = Arc::new(Facts {
             shared: cores.shared.clone(),
@@ -575,7 +576,7 @@ impl Starter<'_> {
         let facts = self.plan.is_some().then(|| self.queues.facts.clone());
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
-        let (conflicts, failure_timeout_ms) = (self.shared.services.conflicts.clone(), config.ring.failure_timeout_ms);
+        let (conflicts, ring_options) = (self.shared.services.conflicts.clone(), config.ring.clone());
         move || {
             let engine = engine();
             CoreDeps {
@@ -584,7 +585,7 @@ impl Starter<'_> {
                         let view = plan.view.clone()?;
                         let mut cluster = Cluster::new(view, ShardId(index), plan.options.clone()).with_restored(restored);
                         cluster.share_conflicts(conflicts);
-                        cluster.links.set_failure_timeout(failure_timeout_ms);
+                        ring_options.configure(&mut cluster);
                         Some(Box::new(cluster))
                     }),
                     observer: Observer::new(delimiter, detail),

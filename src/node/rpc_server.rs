@@ -33,6 +33,7 @@ use crate::node::users::{Editor, spread};
 use crate::peer::frame::ToldCode;
 use crate::protocol::Head;
 use crate::routing::Ticket;
+use crate::runtime::os::clock;
 use crate::runtime::shared::requests::{ControlRequest, MembersRequest, OwnedControl};
 
 /// Starts both threads. They end with the cores, which pass the requests to them.
@@ -105,6 +106,7 @@ fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<V
         Request::UpstreamsDigest => Ok(upstream_rules::digest(cores).into()),
         Request::FolderMarks => Ok(upstream_rules::marks(cores).into()),
         Request::Evictions => json(&Evictions::of(cores)?),
+        Request::SystemClock => Ok(clock::system_ms().to_string().into()),
         Request::ChangeUsers(lines) => {
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, lines).map(|()| Vec::new())
         }

@@ -265,12 +265,14 @@ fn shutdown(node: &NodeState, mode: &[u8]) -> Response {
 
 fn debug_time(node: &NodeState, words: &[u8]) -> Response {
     let clock = &node.cores.shared.clock;
+    let seconds_in = |word| std::str::from_utf8(word).ok()?.parse().ok();
     match words {
         b"p" => clock.pause(),
         b"r" => clock.resume(),
-        _ => match std::str::from_utf8(words).ok().and_then(|text| text.parse().ok()) {
-            Some(seconds) => clock.advance(seconds),
-            None => return Response::error("ERROR"),
+        _ => match (words.starts_with(b"s"), seconds_in(words.strip_prefix(b"s").unwrap_or(words))) {
+            (true, Some(seconds)) => crate::runtime::os::clock::fake_step(seconds),
+            (false, Some(seconds)) => clock.advance(seconds),
+            (_, None) => return Response::error("ERROR"),
         },
     }
     // A turn that began before may still have the old time; the next one has the new.

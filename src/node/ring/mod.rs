@@ -8,6 +8,7 @@
 //! Lives here: steps that all cores take together: flush, readiness, the hand-over before a stop. Not here: requests and copies (`cluster`), the
 //! rules of the member table (`membership`).
 
+pub(super) mod clock_steps;
 mod founding;
 pub mod gossip;
 pub mod joining;

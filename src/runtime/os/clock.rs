@@ -6,13 +6,16 @@
 //! ```
 //!
 //! One reading of the system's clock gives both. A step of the wall clock shows within a second, and triggers no timeout.
+//! A member of a ring holds a step back, until it learns that most members have made it too (`node::ring::clock_steps`).
 //!
 //! Builds with the feature `debugtime` can move, pause and resume the wall clock, so that tests of expiry need not wait.
+//! They can also fake a step of the system's clock, and shorten long timeouts.
 //!
 //! Lives here: the only reading of the system's clocks for items and deadlines. Not here: timers, the exptime rule (`time`).
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::sys;
 use crate::time::{Monotonic, Timestamp};
@@ -31,7 +34,16 @@ pub struct Clock {
     offset_ms: AtomicI64,
     /// The time at which the wall clock was paused, or `RUNNING`.
     paused_ms: AtomicI64,
+    holds_steps: AtomicBool,
 }
+
+/// The step of the system's clock that a member holds back, in nanoseconds. Like that clock, it concerns the whole process.
+static HELD_NS: AtomicI64 = AtomicI64::new(0);
+/// The step that a test has faked, in nanoseconds.
+static FAKED_NS: AtomicI64 = AtomicI64::new(0);
+
+/// The largest step that a member follows at once, in nanoseconds.
+const STEP_NS_MAX: u64 = 1_000_000_000;
 
 const RUNNING: i64 = i64::MIN;
 
@@ -53,6 +65,7 @@ impl Default for Clock {
             compared_ms: AtomicU64::new(0),
             offset_ms: AtomicI64::new(0),
             paused_ms: AtomicI64::new(RUNNING),
+            holds_steps: AtomicBool::new(false),
         };
         clock.compare();
         clock
@@ -62,7 +75,10 @@ impl Default for Clock {
 impl Clock {
     /// Creates a clock with the same `at`, for a user that may outlive the node.
     pub(crate) fn twin(&self) -> Self {
-        Self { started: self.started, started_ns: self.started_ns, ..Self::default() }
+        let mut twin = Self::default();
+        (twin.started, twin.started_ns) = (self.started, self.started_ns);
+        twin.compare();
+        twin
     }
 
     /// Monotonic nanoseconds, for durations of microseconds. About 25 ns.
@@ -123,9 +139,32 @@ impl Clock {
     #[cold]
     fn compare(&self) {
         let ns = self.ns();
-        let unix_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos());
-        self.ahead_ns.store(i64::try_from(unix_ns).unwrap_or(i64::MAX) - ns as i64, Ordering::Relaxed);
+        let system_ahead_ns = system_ns() - ns as i64;
+        let mut held_ns = HELD_NS.load(Ordering::Relaxed);
+        if self.holds_steps.load(Ordering::Relaxed) {
+            let step_ns = system_ahead_ns.saturating_sub(self.ahead_ns.load(Ordering::Relaxed));
+            held_ns = if step_ns.unsigned_abs() > STEP_NS_MAX { step_ns } else { 0 };
+            HELD_NS.store(held_ns, Ordering::Relaxed);
+        }
+        self.ahead_ns.store(system_ahead_ns.saturating_sub(held_ns), Ordering::Relaxed);
         self.compared_ms.store(ns / 1_000_000, Ordering::Relaxed);
+    }
+
+    /// From now on, a step of the system's clock above one second takes effect only by `follow_step`.
+    pub(crate) fn hold_steps(&self) {
+        self.holds_steps.store(true, Ordering::Relaxed);
+    }
+
+    /// The step that is held back now, in milliseconds; 0 if there is none.
+    pub(crate) fn held_step_ms(&self) -> i64 {
+        self.compare();
+        HELD_NS.load(Ordering::Relaxed) / 1_000_000
+    }
+
+    /// Sets the wall clock to the system's.
+    pub(crate) fn follow_step(&self) {
+        self.ahead_ns.store(system_ns() - self.ns() as i64, Ordering::Relaxed);
+        self.compare();
     }
 
     /// Moves the wall clock by `seconds`. Without effect unless built with `debugtime`.
@@ -144,9 +183,41 @@ impl Clock {
     }
 }
 
-/// The system's wall clock, in Unix milliseconds.
+impl Drop for Clock {
+    /// An embedded node may end before its process.
+    fn drop(&mut self) {
+        if *self.holds_steps.get_mut() {
+            HELD_NS.store(0, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The system's wall clock in Unix milliseconds, without a step that a member of a ring holds back.
 pub fn unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+    (system_ns().saturating_sub(HELD_NS.load(Ordering::Relaxed)) / 1_000_000).max(0) as u64
+}
+
+/// The system's wall clock in Unix milliseconds, with all its steps.
+pub(crate) fn system_ms() -> u64 {
+    (system_ns() / 1_000_000).max(0) as u64
+}
+
+fn system_ns() -> i64 {
+    let unix_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos());
+    let faked_ns = if cfg!(feature = "debugtime") { FAKED_NS.load(Ordering::Relaxed) } else { 0 };
+    i64::try_from(unix_ns).unwrap_or(i64::MAX).saturating_add(faked_ns)
+}
+
+/// Has the system's clock appear so many seconds ahead. Without effect unless built with `debugtime`.
+pub(crate) fn fake_step(seconds: i64) {
+    FAKED_NS.store(seconds.saturating_mul(1_000_000_000), Ordering::Relaxed);
+}
+
+/// A long timeout, which a build with `debugtime` divides by `PBCACHE_TEST_HASTE`, so that its tests need not wait.
+pub(crate) fn hastened(timeout: Duration) -> Duration {
+    static DIVISOR: LazyLock<u32> =
+        LazyLock::new(|| std::env::var("PBCACHE_TEST_HASTE").ok().and_then(|text| text.parse().ok()).unwrap_or(1).max(1));
+    if cfg!(feature = "debugtime") { timeout / *DIVISOR } else { timeout }
 }
 
 #[cfg(test)]

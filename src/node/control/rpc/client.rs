@@ -27,7 +27,7 @@ use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::refusal::Cause;
 use crate::peer::stream::Stream;
 use crate::runtime::connection::users;
-use crate::runtime::os::clock::unix_ms;
+use crate::runtime::os::clock::{system_ms, unix_ms};
 use crate::runtime::shared::Shared;
 use crate::runtime::tls::Settings;
 use crate::runtime::tls::nodes::{ClusterTls, Upgrade};
@@ -39,6 +39,8 @@ use crate::time::Timestamp;
 pub(crate) struct RpcClient {
     pub caller: Caller,
     tls: ClusterTls,
+    /// The time that its handshakes show, in Unix milliseconds.
+    clock: fn() -> u64,
 }
 
 /// The key and the TLS rule of a starting node, which calls others before it has a [`Shared`].
@@ -51,7 +53,7 @@ pub(in crate::node) struct Security {
 
 impl RpcClient {
     pub fn new(caller: Caller, tls: ClusterTls) -> Self {
-        Self { caller, tls }
+        Self { caller, tls, clock: unix_ms }
     }
 
     /// The client of a running node. New code takes `RingState::rpc_client`; released signatures that pass a `Caller` need this one.
@@ -75,6 +77,11 @@ impl RpcClient {
     /// A copy with another timeout for each step.
     pub fn with_patience(&self, patience: Duration) -> Self {
         Self::new(Caller { patience, ..self.caller.clone() }, self.tls)
+    }
+
+    /// A copy that shows the system's clock, even if this node holds a step of it back.
+    pub fn by_system_clock(&self) -> Self {
+        Self { clock: system_ms, ..self.clone() }
     }
 
     /// Whether plain text to another node is forbidden.
@@ -181,7 +188,7 @@ impl RpcClient {
                 }
             }
             if stream.is_open() {
-                let horizon = Horizon::at(Timestamp { unix_ms: unix_ms() });
+                let horizon = Horizon::at(Timestamp { unix_ms: (self.clock)() });
                 let read = stream.frames(fresh, (&self.caller.arena, horizon), &mut |frame, _| {
                     answer = answer.take().or(answer_of(frame));
                     Ok(true)
@@ -210,7 +217,7 @@ impl RpcClient {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).map_err(|error| format!("the system gives no random numbers: {error}"))?;
         // Any core will do: no core has this number.
-        let identity = Identity { unix_ms: unix_ms(), target_core: u16::MAX, ..self.caller.identity.clone() };
+        let identity = Identity { unix_ms: (self.clock)(), target_core: u16::MAX, ..self.caller.identity.clone() };
         Ok(Local { identity, key: self.caller.key, nonce, is_known: true })
     }
 }

@@ -46,6 +46,8 @@ pub(crate) enum Request<'a> {
     FolderMarks,
     /// The node's count of evictions, in JSON (`redis::server::transfer`). Release 0.8 and earlier refuse it.
     Evictions,
+    /// The time of the node's system, in Unix milliseconds (`ring::clock_steps`). Release 0.10.15 and earlier refuse it.
+    SystemClock,
     /// Replaces or removes users, one for each line (`users::spread`).
     ChangeUsers(&'a [u8]),
     /// One step of a key scan: a `redis::keyspace::Look` in JSON.
@@ -79,6 +81,7 @@ impl<'a> Request<'a> {
             Self::UpstreamsDigest => plain(MemberVerb::Keys, UPSTREAMS_DIGEST),
             Self::FolderMarks => plain(MemberVerb::Keys, FOLDER_MARKS),
             Self::Evictions => plain(MemberVerb::Keys, EVICTIONS),
+            Self::SystemClock => plain(MemberVerb::Keys, SYSTEM_CLOCK),
             Self::ChangeUsers(lines) => named(CHANGE_USERS, lines),
             Self::ScanKeys(look) => plain(MemberVerb::Keys, look),
         }
@@ -103,6 +106,7 @@ impl<'a> Request<'a> {
                 UPSTREAMS_DIGEST => Self::UpstreamsDigest,
                 FOLDER_MARKS => Self::FolderMarks,
                 EVICTIONS => Self::Evictions,
+                SYSTEM_CLOCK => Self::SystemClock,
                 _ if bytes.starts_with(CHANGE_USERS) => Self::ChangeUsers(&bytes[CHANGE_USERS.len()..]),
                 _ => Self::ScanKeys(bytes),
             },
@@ -120,6 +124,7 @@ const USERS_DIGEST: &[u8] = b"digest of users 1";
 const UPSTREAMS_DIGEST: &[u8] = b"digest of upstreams 1";
 const FOLDER_MARKS: &[u8] = b"marks of folders 1";
 const EVICTIONS: &[u8] = b"evictions 1";
+const SYSTEM_CLOCK: &[u8] = b"system clock 1";
 const CHANGE_USERS: &[u8] = b"users 1\n";
 
 #[cfg(test)]
@@ -138,6 +143,7 @@ mod tests {
     #[test]
     fn every_request_keeps_its_bytes() {
         check(Request::CompareTables(b""), 0, b"");
+        check(Request::SystemClock, 19, b"system clock 1");
         check(Request::CompareTables(b"table"), 0, b"table");
         check(Request::Order(b"is --here"), 1, b"is --here");
         check(Request::Report, 16, b"");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Members;
 use crate::cluster::view::{Entry, Plan, View};
 use crate::cluster::{Cluster, ClusterOptions};
+use crate::node::ring::clock_steps;
 use crate::node::start::preflight;
 use crate::routing::ShardId;
 
@@ -51,14 +52,14 @@ fn begin_ring(members: &mut Members) {
     arena.cede(*bytes);
     let options = ClusterOptions { handoff_rate: members.pace(), ..members.begin.options.clone() };
     let (replication, next) = (members.begin.replication, view.clone());
-    let failure_timeout_ms = members.published.options.failure_timeout_ms;
+    let ring_options = members.published.options.clone();
     members.cores.tell_all(move |core| {
         let shard = &mut core.context.shard;
         shard.engine.replicate(replication);
         // From the ring of one: what is here is for the others, too.
         let mut cluster = Cluster::new(alone.clone(), ShardId(shard.id.0), options.clone());
         cluster.share_conflicts(core.context.mesh.shared.services.conflicts.clone());
-        cluster.links.set_failure_timeout(failure_timeout_ms);
+        ring_options.configure(&mut cluster);
         shard.cluster = Some(Box::new(cluster));
         if let Some(mut turn) = core.context.turn() {
             turn.handle_view(next.clone());
@@ -66,6 +67,7 @@ fn begin_ring(members: &mut Members) {
     });
     members.cores.shared.services.open_to_nodes();
     set(members, &view);
+    clock_steps::watch(&members.cores.shared, &members.published);
     (members.view, members.wants_gossip) = (Some(view), true);
     members.tell_gossip();
 }
