@@ -23,7 +23,11 @@ pub(super) fn watch(cores: &Cores, published: &Arc<RingState>, is_front: bool) {
     let (cores, published) = (cores.clone(), published.clone());
     let run = move || {
         while !cores.shared.leaving.load(Ordering::Acquire) && !cores.shared.services.is_filled() {
-            if is_awaiting(&cores.shared, &published) && super::is_whole(&published, &cores, is_front) {
+            // Members that refuse this node count as down, but they keep its share.
+            if is_awaiting(&cores.shared, &published)
+                && super::is_whole(&published, &cores, is_front)
+                && published.check_refusals().is_empty()
+            {
                 return cores.shared.services.set_filled();
             }
             std::thread::sleep(LOOK_PAUSE);

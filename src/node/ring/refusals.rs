@@ -1,11 +1,11 @@
 //! Members that refuse this node's handshake, or whose handshake it refuses: another release, secret, cluster or clock.
 //!
 //! ```text
-//!   "is this node ready?" --> a handshake with each member that no link is up to, on a thread --> a sentence for each refusal
+//!   "is this node ready?" --> a handshake with each member that no link is up to, on a thread --> a sentence for each, if they prevail
 //! ```
 //!
-//! A member that is down takes no writes, so the others stay ready. A member that refuses takes writes of its own: the ring is split, and neither
-//! side is ready. Only calls of this node to the address of a member count, so that no caller can make a node unready. An idle node calls nobody.
+//! A member that refuses takes writes of its own, so the ring is split. The smaller side is not ready, and in a tie the node that has never been
+//! ready: one wrong node must not take all others from their load balancer. Members that are down count for neither side. Only calls of this node to the address of a member count, so that no caller can make a node unready. An idle node calls nobody.
 //!
 //! Lives here: these handshakes and their last result. Not here: the reasons to refuse (`peer::handshake`).
 
@@ -47,6 +47,15 @@ struct Round {
     is_running: bool,
 }
 
+/// The result of a handshake with a member.
+#[derive(Clone, Default, PartialEq, Eq)]
+enum Answer {
+    Accepts,
+    #[default]
+    Down,
+    Refuses(String),
+}
+
 impl Refusals {
     /// Before the first round.
     pub fn new(cores: Cores, client: RpcClient) -> Self {
@@ -79,9 +88,10 @@ impl Refusals {
         if round.is_running || round.ended_at.is_some_and(|ended_at| ended_at.elapsed() < KEPT) {
             return round;
         }
-        let (refusals, members) = (self.clone(), unlinked(view, &self.cores.shared));
+        let (refusals, members, nodes_count) = (self.clone(), unlinked(view, &self.cores.shared), view.nodes.len());
         let run = move || {
-            let sentences = at_once(&members, |member| refusals.of_member(member)).into_iter().flatten().collect();
+            let answers = at_once(&members, |member| refusals.of_member(member));
+            let sentences = prevailing(answers, nodes_count, refusals.cores.shared.services.is_filled());
             *refusals.round() = Round { sentences, ended_at: Some(Instant::now()), is_running: false };
             refusals.ended.notify_all();
         };
@@ -89,15 +99,15 @@ impl Refusals {
         round
     }
 
-    fn of_member(&self, member: &Node) -> Option<String> {
+    fn of_member(&self, member: &Node) -> Answer {
         // Any answer shows that the handshake has succeeded.
         let why = match self.client.call(&member.entry.address, Request::Order(b"log")) {
-            Ok(_) => self.of_link(member.peer)?,
+            Ok(_) => self.of_link(member.peer),
             // Another kind of server means that the member is not there.
-            Err(AskError::Away(_) | AskError::NoNode | AskError::Handshake(Cause::Garbled, _)) => return None,
-            Err(AskError::Handshake(_, why)) => why,
+            Err(AskError::Away(_) | AskError::NoNode | AskError::Handshake(Cause::Garbled, _)) => return Answer::Down,
+            Err(AskError::Handshake(_, why)) => Some(why),
         };
-        Some(format!("the handshake with {} is refused: {why}", member.entry.id))
+        why.map_or(Answer::Accepts, |why| Answer::Refuses(format!("the handshake with {} is refused: {why}", member.entry.id)))
     }
 
     /// Has a core make its link to a member that answers: only the handshake of a link compares protocols and types.
@@ -121,10 +131,35 @@ impl Refusals {
     }
 }
 
+/// The refusals among the answers, if this node is on the smaller side. The other nodes of `nodes_count` have links, so they accept it.
+fn prevailing(answers: Vec<Answer>, nodes_count: usize, was_ready: bool) -> Vec<String> {
+    let own_side_count = nodes_count - answers.iter().filter(|answer| **answer != Answer::Accepts).count();
+    let sentence = |answer| if let Answer::Refuses(sentence) = answer { Some(sentence) } else { None };
+    let sentences: Vec<String> = answers.into_iter().filter_map(sentence).collect();
+    if sentences.len() >= own_side_count + usize::from(was_ready) { sentences } else { Vec::new() }
+}
+
 /// The other members that no core has a link to, by the boards.
 fn unlinked(view: &View, shared: &Shared) -> Vec<Node> {
     let boards: Vec<_> = shared.cores.iter().map(|core| core.board.read()).collect();
     let is_linked =
         |node: &Node| boards.iter().filter_map(|core| core.peers.get(node.peer.index())).any(|peer| peer.links_up > 0);
     view.nodes.iter().filter(|node| node.peer != view.me && !is_linked(node)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smaller_side_is_not_ready_and_the_newcomer_loses_a_tie() {
+        let is_ready = |refusing_count: usize, down_count: usize, nodes_count: usize, was_ready: bool| {
+            let answers = [vec![Answer::Refuses("no".into()); refusing_count], vec![Answer::Down; down_count]].concat();
+            prevailing(answers, nodes_count, was_ready).is_empty()
+        };
+        assert!(is_ready(0, 2, 3, false) && is_ready(1, 0, 3, false) && is_ready(2, 0, 5, false));
+        assert!(!is_ready(2, 0, 3, true) && !is_ready(2, 2, 5, true));
+        assert!(is_ready(1, 0, 2, true) && is_ready(1, 1, 3, true));
+        assert!(!is_ready(1, 0, 2, false) && !is_ready(1, 1, 3, false));
+    }
 }
