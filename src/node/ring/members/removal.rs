@@ -2,6 +2,8 @@
 //!
 //! Lives here: gathering the evidence. Not here: the rules (`membership::driver`, `fronts`), removal by an operator (`orders`).
 
+use std::sync::atomic::Ordering;
+
 use super::{Members, Source};
 use crate::membership::driver;
 use crate::node::ring::gossip::Handle;
@@ -25,19 +27,23 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
         return members.away_since.clear();
     }
     // Links that nobody needs do not find out by themselves.
-    members.cores.tell_all(|core| {
-        if let Some(turn) = core.context.turn() {
-            turn.cluster.active_now(turn.at);
-        }
+    let have_precious = members.cores.ask(|core| {
+        let Some(turn) = core.context.turn() else { return false };
+        turn.cluster.active_now(turn.at);
+        turn.engine.has_precious() || turn.engine.has_writing_upstreams()
     });
+    let keeps_data = have_precious.contains(&true) || members.cores.shared.services.conflicts.keeps_any();
+    members.published.keeps_data.store(keeps_data, Ordering::Relaxed);
     let Some(reports) = members.reports() else { return };
     let away = reports.others.iter().filter(|(_, report)| !report.is_there).map(|(id, _)| id.clone());
     let before = std::mem::take(&mut members.away_since);
     members.away_since = away.map(|id| (id.clone(), before.get(&id).copied().unwrap_or(at))).collect();
     let gone_ms = |id: &NodeId| Some(gossip.gone_ms(id)?.min(at - *members.away_since.get(id)?));
+    let down_count = members.begin.table.serving().filter(|record| members.away_since.contains_key(&record.id)).count();
     let (table, me, after_ms) = (&members.begin.table, &members.begin.me, members.begin.removal_after_ms);
     if let Some(record) = driver::write_off(table, me, &reports, gone_ms, after_ms, unix_ms())
         && ordered::all_serve(&members.published)
+        && !members.published.may_lose_data(down_count)
     {
         log::info!("{} is removed: it has been unreachable for {} s", record.id, after_ms / 1000);
         members.write_or_say(record);

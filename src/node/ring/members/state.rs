@@ -2,6 +2,7 @@
 //!
 //! Lives here: the present view, and the ways to the actor, to other nodes and to the host program. Not here: who changes the view (`members`).
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
@@ -31,6 +32,8 @@ pub struct RingState {
     pub(super) removed_by: Mutex<Option<Vec<String>>>,
     /// `None` where the node can have no ring.
     refusals: Option<Arc<Refusals>>,
+    /// The node has kept keys, unsaved writes or losers of conflicts, as of the last look for members that are gone.
+    pub(super) keeps_data: AtomicBool,
     endings: Endings,
     health: Mutex<Health>,
     /// Each thread that obeys an order about the ordered groups holds one reference.
@@ -71,6 +74,11 @@ impl RingState {
         self.questions.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
+    /// Whether so many owners may have all replicas of a key that is no mere cache. Removed, they would return empty.
+    pub(in crate::node) fn may_lose_data(&self, down_count: usize) -> bool {
+        self.keeps_data.load(Ordering::Relaxed) && self.view().is_some_and(|view| down_count >= view.ring.redundancy())
+    }
+
     /// The view; `None` on a lone node.
     pub fn view(&self) -> Option<Arc<View>> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -102,7 +110,7 @@ impl RingState {
         self.refusals.as_ref().map(|refusals| &refusals.client)
     }
 
-    /// A sentence for each member with which the handshake is refused. Blocks for a moment, the first time for up to 3 s.
+    /// A sentence for each member with which the handshake is refused, if that makes this node unready. Blocks for a moment, the first time for up to 3 s.
     pub(in crate::node) fn check_refusals(&self) -> Vec<String> {
         self.view().zip(self.refusals.as_ref()).map_or_else(Vec::new, |(view, refusals)| refusals.check(&view))
     }

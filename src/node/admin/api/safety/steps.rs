@@ -88,6 +88,7 @@ fn removal_in_s(facts: &Facts, survey: &Survey, member: &Member) -> Result<u64, 
         (view.ring.redundancy() < 2, "its items have no other replica"),
         (survey.owners().count() < 3, "that needs three nodes"),
         (2 * reachable_count <= survey.owners().count(), "no majority of the nodes is reachable"),
+        (facts.published.may_lose_data(survey.owners().count() - reachable_count), "some kept keys have no other replica"),
         (view.target.is_some(), "a change is under way"),
         (Groups::of(facts).leaderless > 0, "an ordered group has no leader"),
     ];
