@@ -212,7 +212,8 @@ impl Loader {
             self.partition_fences.iter().for_each(|(id, version)| engine.raise_fence_at(*id, *version));
         });
         if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
-            turn.finish_restore(self.is_damaged);
+            // The other owners would send only the writes since the stop, and never the items that were left out.
+            turn.finish_restore(self.is_damaged || self.skipped > 0);
         }
         if !is_planted!(shard.engine, NoVersionLimit) {
             shard.engine.observe(self.version_limit);

@@ -73,3 +73,25 @@ fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
         assert_eq!(ask(&mut client, &["GET", &format!("{{r{record}}}:k")]) == [value.as_str()], record >= 20, "r{record}");
     }
 }
+
+/// Symptom: after both flash disks were replaced in turn, in a settled ring, a third of the kept items were left. Cause: a node that
+/// had left out its cold items got only the writes since its stop. Cure: any loss at a start has the others send everything.
+#[test]
+#[ignore = "slow"]
+fn a_node_that_has_lost_its_flash_file_is_refilled() {
+    let folder = Folder::new();
+    let (flash, data_dir) = (flash_in(&folder), format!("--data_dir={}/{{ip}}.data", folder.path().display()));
+    let options = [&OPTIONS[..], &["--flash", &flash, &data_dir, "--durability=everysec"]].concat();
+    let mut ring = Ring::joined_with(&options, &[&[], &[]]);
+    for_all_keys(&ring, 0, "SET");
+    ring.settle(&[0, 1]);
+    // The watermark must pass the last write, or the usual tail would bring the items.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    ring.node(1).stop();
+    std::fs::remove_file(folder.path().join(ring.ip(1))).unwrap();
+    ring.options_of_all(&[&options[..], &["--allow_loss"]].concat());
+    ring.restart(1);
+    ring.settle(&[1, 0]);
+    ring.kill(0);
+    for_all_keys(&ring, 1, "GET");
+}
