@@ -34,6 +34,8 @@ pub(super) struct Folder {
     pub state: State,
     /// The file is known to hold `state`. Nothing is removed otherwise.
     is_committed: bool,
+    /// The folder was another node's, and `--adopt` has taken it.
+    is_adopted: bool,
     /// The greatest number given to a generation or a snapshot.
     number: u32,
     /// The lock is on the folder itself, so a folder that is refused gets no new file.
@@ -60,17 +62,18 @@ impl Folder {
                 State { node: node.clone(), cluster: cluster.clone(), ..State::default() }
             }
         };
+        let mut is_adopted = false;
         if let Err(sentence) = check_owner(&path, &state, &node, &cluster) {
             if !adopts && !has_moved(&path, &state, &node, options) {
                 return Err(sentence);
             }
             log::warn!("adopting {place} from the node '{}' of the cluster {}", state.node, state.cluster);
             drop_members(&path)?;
-            state = State { node, cluster, membership: None, ..state };
+            (state, is_adopted) = (State { node, cluster, membership: None, ..state }, adopts);
         }
         State::reserve(&path).or_else(|error| if is_full(&error) { Ok(()) } else { Err(unwritable(&path, &error)) })?;
         let number = state.log.as_ref().map(|log| log.number).max(state.snapshot.as_ref().and_then(|one| one.number));
-        Ok(Self { path, state, is_committed: false, number: number.unwrap_or(0), _lock: lock })
+        Ok(Self { path, state, is_committed: false, is_adopted, number: number.unwrap_or(0), _lock: lock })
     }
 
     /// Notes the node's membership. A new member must begin empty, because its ring has kept no deletes for it: its items are moved aside.
@@ -80,6 +83,11 @@ impl Folder {
         if !is_new || !self.state.has_items() {
             self.state.membership = membership;
             return Ok(());
+        }
+        if self.is_adopted && !allows_loss {
+            return Err("--adopt would lose this folder's items, because a node joins a ring empty; \
+                restore all nodes with the same --ringnode list, or start once with --allow_loss."
+                .into());
         }
         if self.state.log.is_some() && self.state.flash.as_ref().is_some_and(|tier| tier.is_precious) && !allows_loss {
             return Err("this node is new in its ring and must begin empty, which would overwrite its values on flash; \
