@@ -11,7 +11,7 @@
 //! A pattern that begins with a hash tag is looked for on the one core that has the tag.
 //!
 //! Lives here: walks over the keys of a node and of its ring. Not here: the walk over one core's (`engine`), why KEYS, DBSIZE and
-//! FLUSHDB meet each key once while the ring changes (`exact`).
+//! FLUSHDB meet each key once while the ring changes (`exact`), why SCAN survives the death of a node (`stages`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use self::exact::Tellers;
+use self::stages::Stages;
 use super::super::control::Cores;
 use super::super::ring;
 use super::definitions::query_of;
@@ -49,6 +50,7 @@ use crate::types::glob;
 
 mod exact;
 pub(super) mod losers;
+mod stages;
 
 old_paths!(node::redis::keyspace);
 
@@ -83,6 +85,9 @@ pub struct Look {
     /// The walk is to meet each key once. A node of an older release goes by its own view instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tellers: Option<Tellers>,
+    /// Only the keys that the node with this hash ranks first for. A node of an older release tells of all its keys instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_owner: Option<u64>,
     /// Where the walk goes on.
     core: usize,
     spot: u64,
@@ -198,23 +203,45 @@ impl Keyspace {
                 return Err(SYNTAX.into());
             }
         }
-        let (mut place, nodes) = (RingCursor::of_cursor(cursor), self.nodes_for(&look));
-        if nodes.len() < self.nodes() && !nodes.contains(&place.node) {
-            // The walk begins, or the tag has gone to another node.
-            place = RingCursor { node: nodes.start, core: 0, spot: 0 };
-        }
-        (look.core, look.spot) = (place.core, place.spot);
-        let found = self.look(place.node, &look)?;
-        let next = match found.next {
-            Some((core, spot)) => RingCursor { node: place.node, core, spot }.cursor(),
-            None if place.node + 1 < nodes.end => RingCursor { node: place.node + 1, core: 0, spot: 0 }.cursor(),
-            None => 0,
+        let stages = Stages::of(self.nodes(), NODE_MAX as usize + 1).filter(|_| look.only_hash().is_none());
+        let Step { found, next } = match stages.zip(self.published.view()) {
+            Some((stages, view)) => self.scan_stage(&view, stages, look, RingCursor::of_cursor(cursor))?,
+            None => self.scan_node(look, RingCursor::of_cursor(cursor))?,
         };
         answer.array(2);
-        answer.bulk(next.to_string().as_bytes());
+        answer.bulk(next.map_or(0, RingCursor::cursor).to_string().as_bytes());
         answer.array(found.names.len());
         found.names.iter().for_each(|name| answer.bulk(name));
         Ok(())
+    }
+
+    /// A step of a scan whose cursor names a node, which tells of the keys that it serves now.
+    fn scan_node(&self, look: Look, mut place: RingCursor) -> Result<Step, Refusal> {
+        let nodes = self.nodes_for(&look);
+        if nodes.len() < self.nodes() && !nodes.contains(&place.node) {
+            // The walk begins, or the tag has gone to another node.
+            place = RingCursor::start_of(nodes.start);
+        }
+        let found = self.look(place.node, &Look { core: place.core, spot: place.spot, ..look })?;
+        Ok(Step::new(found, place, Some(place.node + 1).filter(|next| *next < nodes.end)))
+    }
+
+    /// A step of a scan whose cursor names a stage.
+    fn scan_stage(&self, view: &View, stages: Stages, look: Look, mut place: RingCursor) -> Result<Step, Refusal> {
+        let mut stage = stages.stage(place.node);
+        let Some(owner) = view.nodes.get(stage.owner) else { return self.scan_node(look, place) };
+        let is_down = |node: &Node| node.peer != view.me && self.is_away(node.peer);
+        if stage.heir.is_none() && is_down(owner) {
+            stage = stages.without(stage.owner);
+            place = RingCursor::start_of(stages.number(stage));
+        }
+        let look = Look { first_owner: Some(owner.node_hash), core: place.core, spot: place.spot, ..look };
+        let found = match stage.heir {
+            Some(heir) => self.look(heir, &look)?,
+            None if owner.peer == view.me => self.look_here(&look),
+            None => self.look_there(owner, &look)?,
+        };
+        Ok(Step::new(found, place, stages.after(stage).map(|next| stages.number(next))))
     }
 
     /// `CLUSTER GETKEYSINSLOT`.
@@ -602,9 +629,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
         steps += budget;
         let mut visit = |entry: Entry<'_>| {
             let (database, name) = database_of(entry.key);
-            if !look.is_in_slots(name)
-                || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, look.tellers.as_ref(), entry.key))
-            {
+            if !look.is_in_slots(name) || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, look, entry.key)) {
                 return;
             }
             let matches = look.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
@@ -634,9 +659,18 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
 }
 
 /// Whether this node tells of a key: it is the first of the key's ranking that is there, as the walk or else as this core sees it.
-fn tells_of(cluster: &Cluster, tellers: Option<&Tellers>, key: &[u8]) -> bool {
-    let hash = Key::new(key).hash;
-    tellers.map_or_else(|| teller_of(cluster, hash), |tellers| tellers.of(&cluster.view, hash)) == Some(cluster.view.me)
+fn tells_of(cluster: &Cluster, look: &Look, key: &[u8]) -> bool {
+    let (hash, view) = (Key::new(key).hash, &cluster.view);
+    let Some(first_owner) = look.first_owner else {
+        return look.tellers.as_ref().map_or_else(|| teller_of(cluster, hash), |tellers| tellers.of(view, hash))
+            == Some(view.me);
+    };
+    let buckets = view.ring.buckets();
+    let mut ranking = view.ranking(key::bucket_of(hash, buckets));
+    let first = ranking.next().and_then(|peer| view.node(peer)).filter(|first| first.node_hash == first_owner);
+    // An heir is asked because the first owner is down for the asking node, whatever its own links say.
+    let is_there = |&peer: &PeerId| peer == view.me || !cluster.links.is_away(peer, hash, buckets);
+    first.is_some_and(|first| first.peer == view.me || ranking.find(is_there) == Some(view.me))
 }
 
 /// The nodes that own keys and are there, each with whether it is this one.
@@ -663,9 +697,25 @@ fn add(all: &mut BTreeMap<u8, Tally>, more: &BTreeMap<u8, Tally>) {
     }
 }
 
+/// The result of one call of SCAN.
+struct Step {
+    found: Matches,
+    /// `None` at the end.
+    next: Option<RingCursor>,
+}
+
+impl Step {
+    /// The scan goes on at `place`, or with the node or stage `following` when it has nothing more.
+    fn new(found: Matches, place: RingCursor, following: Option<usize>) -> Self {
+        let next = found.next.map(|(core, spot)| RingCursor { core, spot, ..place }).or(following.map(RingCursor::start_of));
+        Self { found, next }
+    }
+}
+
 /// Where a walk over all nodes stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RingCursor {
+    /// The place of a node, or the number of a stage.
     node: usize,
     core: usize,
     /// A line of an index and the lowest bits of its merges, as `spot_of` gives them.
@@ -673,6 +723,10 @@ struct RingCursor {
 }
 
 impl RingCursor {
+    fn start_of(node: usize) -> Self {
+        Self { node, core: 0, spot: 0 }
+    }
+
     fn cursor(self) -> u64 {
         (self.node as u64 & NODE_MAX) << (SPOT_BITS + CORE_BITS) | (self.core as u64) << SPOT_BITS | self.spot
     }
