@@ -128,7 +128,7 @@ fn ten_thousand_half_open_requests_take_bounded_memory() {
         assert_eq!(get(port, "/healthz").status, 200);
         longest = longest.max(asked.elapsed());
         for stream in &mut open {
-            stream.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
+            stream.set_nonblocking(true).unwrap();
             refused += usize::from(told(stream).starts_with("HTTP/1.1 408 "));
         }
     }

@@ -34,9 +34,13 @@ struct Guarded {
 impl Guarded {
     /// `users` are names with their rules.
     fn start(users: &[(&str, &str)], options: &[&str]) -> Self {
+        Self::start_by(Node::start, users, options)
+    }
+
+    fn start_by(start: fn(&[&str]) -> Node, users: &[(&str, &str)], options: &[&str]) -> Self {
         let site = Site::new();
         let path = write(&site, "users", &file(users));
-        let server = Node::start(&[&["--cores", "2", "-m", "64", "-Y", path.to_str().unwrap()], options].concat());
+        let server = start(&[&["--cores", "2", "-m", "64", "-Y", path.to_str().unwrap()], options].concat());
         Self { server, site }
     }
 

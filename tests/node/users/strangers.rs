@@ -53,7 +53,7 @@ fn unfinished_requests_of_strangers_crowd_out_no_user() {
 #[ignore = "slow"]
 fn a_stranger_has_a_deadline_that_bytes_do_not_renew() {
     let check = |engine| {
-        let node = Guarded::start(&[], &["--io", engine]);
+        let node = Guarded::start_by(Node::start_hastened, &[], &["--io", engine]);
         let (mut idle, mut reset) = (node.text("admin"), node.redis("admin"));
         talk(&mut reset, &[("RESET", "RESET")]);
         let requests = ["", "PING\r\n", "version\r\n", "GET /_/healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"];

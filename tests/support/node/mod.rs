@@ -58,6 +58,15 @@ impl Node {
         Self::spawn(command(port, options), port)
     }
 
+    /// The same with a tenth of its long timeouts. `PBCACHE_TEST_HASTE=1` has the test wait for the real ones.
+    #[track_caller]
+    pub fn start_hastened(options: &[&str]) -> Self {
+        let port = free_port();
+        let mut command = command(port, options);
+        command.env("PBCACHE_TEST_HASTE", std::env::var("PBCACHE_TEST_HASTE").as_deref().unwrap_or("10"));
+        Self::spawn(command, port)
+    }
+
     /// Starts a node from its command and waits for the line that says that it listens.
     #[track_caller]
     pub fn spawn(command: Command, port: u16) -> Self {

@@ -7,6 +7,8 @@
 //! Lives here: which connections are unauthenticated, and their timeouts. Not here: their memory (`input`), their number
 //! (`shared::services`), closing (`io::event_loop`, `io::fallback`).
 
+use std::time::Duration;
+
 use slab::Slab;
 
 use super::users;
@@ -14,6 +16,7 @@ use crate::runtime::connection::Connection;
 use crate::runtime::connection::Conversation;
 use crate::runtime::connection::client::ClientState;
 use crate::runtime::context::Context;
+use crate::runtime::os::clock::hastened;
 use crate::users::{Login, Table, UserId};
 
 /// Whether a client may do nothing but log in, and has never done so.
@@ -37,21 +40,21 @@ pub(in crate::runtime) fn overdue_strangers(
         return overdue;
     }
     for (id, connection) in connections {
-        let (login, patience_s) = match &mut connection.conversation {
+        let (login, patience) = match &mut connection.conversation {
             Conversation::Client(client) if !is_stranger(client, &table) => continue,
             // The replies to a login fit into any socket buffer. These unsent ones would take memory from items.
-            Conversation::Client(client) if connection.unsent => (&mut client.session.login, 1),
-            Conversation::Client(client) => (&mut client.session.login, LOGIN_S_MAX),
-            Conversation::Node(node) if node.peer.is_unproven() => (&mut node.session.login, PROOF_S_MAX),
+            Conversation::Client(client) if connection.unsent => (&mut client.session.login, Duration::from_secs(1)),
+            Conversation::Client(client) => (&mut client.session.login, hastened(LOGIN_TIMEOUT)),
+            Conversation::Node(node) if node.peer.is_unproven() => (&mut node.session.login, hastened(PROOF_TIMEOUT)),
             Conversation::Node(_) => continue,
         };
         login.stranger_s = login.stranger_s.saturating_add(1);
-        overdue.extend((login.stranger_s > patience_s).then_some(id as u32));
+        overdue.extend((Duration::from_secs(login.stranger_s.into()) > patience).then_some(id as u32));
     }
     overdue
 }
 
-/// Seconds that a client has to log in: enough for a person to paste a password.
-const LOGIN_S_MAX: u8 = 30;
-/// Seconds that a caller has for the handshake between nodes.
-const PROOF_S_MAX: u8 = 10;
+/// The time that a client has to log in: enough for a person to paste a password.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that a caller has for the handshake between nodes.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
