@@ -15,6 +15,7 @@ mod long_answers;
 mod near;
 mod ordered;
 mod overload;
+mod partial;
 mod partition;
 mod records;
 mod redis;

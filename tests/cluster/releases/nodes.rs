@@ -43,6 +43,10 @@ impl Nodes {
         self.settle(node);
     }
 
+    pub fn kill(&self, node: usize) {
+        self.ring.kill(node);
+    }
+
     fn spawn(&mut self, node: usize, program: &str, options: &[&str]) {
         let mut command = Command::new(program);
         command.args(["--ip", self.ring.ip(node), "--port", &PORT.to_string(), "--cores", &(1 + node % 2).to_string()]);

@@ -192,6 +192,22 @@ fn upgrade_of_folders_under_load_loses_nothing() {
     nodes.expect_all_frames_read();
 }
 
+/// Nodes with kept keys flag the partitions that they send, and ask each other before they stand in. An older node knows neither.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_of_kept_keys_refills_an_older_node() {
+    const KEPT: &[&str] = &["--database", "1=keep"];
+    let previous = previous();
+    let mut nodes = Nodes::start(Membership::List, &[(&previous, KEPT), (node::program(), KEPT), (node::program(), KEPT)]);
+    (0..3).for_each(|node| write(&nodes, node, node));
+    nodes.replace(0, &previous, KEPT);
+    nodes.kill(2);
+    expect(&nodes, 0, 3);
+    (0..2).for_each(|node| write(&nodes, node, 3 + node));
+    (0..2).for_each(|node| expect(&nodes, node, 5));
+    nodes.expect_all_frames_read();
+}
+
 #[test]
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_lets_nodes_of_either_release_join_the_other() {

@@ -1,0 +1,137 @@
+//! Rings of real nodes with a fault that is no clean death: a slow node, a split, a broken link, a failed disk, a wrong clock.
+//!
+//! Lives here: a ring whose links pass a proxy, and the faults of its network. Not here: such faults by the thousand (`simulation`).
+
+mod clocks;
+mod operations;
+
+use std::time::Duration;
+
+use support::redis::Redis;
+use support::ring::{PORT, Ring, command};
+use support::wait::until;
+use support::ways::Ways;
+
+const KEYS_COUNT: usize = 40;
+
+/// Three nodes with two replicas, whose database 1 is kept.
+struct ProxiedRing {
+    ring: Ring,
+    ways: Ways,
+}
+
+impl ProxiedRing {
+    /// Every counter is 1, and is in database 0 too.
+    fn start(options: &[&str]) -> Self {
+        let mut ring = Ring::unstarted(3);
+        let ways = Ways::new(&[0, 1, 2].map(|node| ring.address(node))).unwrap();
+        for node in 0..3 {
+            let mut command = command(ring.ip(node), &[]);
+            command.args(["--cores=2", "--redundancy=2", "--database=1=keep", "--admin_port=0"]).args(options);
+            command.args(["--node_id", &format!("n{node}")]).args((0..3).map(|other| {
+                let address = if other == node { ring.address(node) } else { ways.address(node, other) };
+                format!("--ringnode={address}/id=n{other}")
+            }));
+            ring.spawn(node, command);
+        }
+        (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(60), "yes"));
+        (0..2).for_each(|database| assert_eq!(ask_all(&ring, 0, database, "INCR"), ["1"; KEYS_COUNT]));
+        Self { ring, ways }
+    }
+
+    fn cut(&self, one: usize, other: usize) {
+        self.ways.cut(one, other);
+        self.ways.cut(other, one);
+    }
+
+    /// Cuts node 0 off, and waits until all its cores have noticed.
+    fn isolate(&self) {
+        (1..3).for_each(|other| self.cut(0, other));
+        // The first round waits for the failure timeout.
+        ask_all(&self.ring, 0, 0, "GET");
+        until(|| self.ring.connect(0).stats("peers").iter().all(|(name, value)| !name.ends_with(":links_up") || value == "0"));
+    }
+
+    fn heal(&self) {
+        self.ways.heal(true);
+        (0..3).for_each(|node| assert_eq!(self.ring.connect(node).settled(60), "yes"));
+    }
+}
+
+/// Sends a command for every key at once. The command's other words follow the key.
+fn ask_all(ring: &Ring, node: usize, database: u8, command: &str) -> Vec<String> {
+    let mut client = Redis::connect(&format!("{}:{PORT}", ring.ip(node)));
+    assert_eq!(client.ask(&format!("SELECT {database}")), "OK");
+    let (name, rest) = command.split_at(command.find(' ').unwrap_or(command.len()));
+    (0..KEYS_COUNT).for_each(|key| client.send(&format!("{name} k{key}{rest}")));
+    (0..KEYS_COUNT).map(|_| client.answer()).collect()
+}
+
+fn is_refusal(reply: &str) -> bool {
+    reply.starts_with("CLUSTERDOWN")
+}
+
+/// Symptom: with a round trip of 350 ms to one node, every request at every node failed, and no log named a cause.
+#[test]
+#[ignore = "slow"]
+fn a_slow_node_counts_as_down_until_it_is_quick_again() {
+    let nodes = ProxiedRing::start(&["--failure_timeout=2000"]);
+    for other in 1..3 {
+        nodes.ways.slow(0, other, Duration::from_millis(175));
+        nodes.ways.slow(other, 0, Duration::from_millis(175));
+    }
+    for node in 1..3 {
+        until(|| {
+            ask_all(&nodes.ring, node, 0, "GET");
+            nodes.ring.node(node).log().contains("no link to n0: it answers too slowly")
+        });
+    }
+    until(|| ask_all(&nodes.ring, 1, 1, "SET 1") == ["OK"; KEYS_COUNT]);
+    assert_eq!(ask_all(&nodes.ring, 2, 1, "GET"), ["1"; KEYS_COUNT]);
+    assert!(!nodes.ring.node(1).log().contains("reachable again"));
+    nodes.heal();
+    assert_eq!(ask_all(&nodes.ring, 0, 1, "INCR"), ["2"; KEYS_COUNT]);
+    assert!(nodes.ring.node(1).log().contains("member n0 is reachable again"));
+}
+
+/// Symptom: a node that was cut off erased the majority's writes of kept keys, read such keys as absent, and WAIT counted a replica.
+#[test]
+fn a_node_that_is_cut_off_serves_its_cache_and_builds_on_no_kept_value() {
+    let nodes = ProxiedRing::start(&[]);
+    let mut lone = Redis::connect(&nodes.ring.id(0));
+    assert_eq!(lone.ask("SET before 1; WAIT 1 100"), "OK; 1");
+    nodes.isolate();
+    assert_eq!(ask_all(&nodes.ring, 1, 1, "GET"), ["1"; KEYS_COUNT]);
+    assert_eq!(ask_all(&nodes.ring, 1, 1, "INCR"), ["2"; KEYS_COUNT]);
+    assert!(ask_all(&nodes.ring, 0, 1, "INCRBY 100").iter().all(|reply| is_refusal(reply)));
+    let reads = ask_all(&nodes.ring, 0, 1, "GET");
+    assert!(reads.iter().all(|reply| reply == "1" || is_refusal(reply)) && reads.iter().any(|reply| is_refusal(reply)));
+    assert!(ask_all(&nodes.ring, 0, 0, "INCR").iter().all(|reply| reply == "1" || reply == "2"));
+    assert_eq!(lone.ask("SELECT 1; SET plain 1; WAIT 1 100"), "OK; OK; 0");
+    nodes.heal();
+    assert_eq!(ask_all(&nodes.ring, 0, 1, "INCR"), ["3"; KEYS_COUNT]);
+    until(|| lone.ask("GET plain; WAIT 1 100") == "1; 1");
+}
+
+#[test]
+fn a_minority_serves_kept_keys_if_it_is_told_to() {
+    let nodes = ProxiedRing::start(&["--minority=serve"]);
+    assert_eq!(nodes.ring.connect(0).stat("settings", "pbcache_minority"), "serve");
+    nodes.isolate();
+    assert!(ask_all(&nodes.ring, 0, 1, "INCR").contains(&"2".into()));
+}
+
+/// Symptom: with one broken link, both of its ends coordinated a kept counter, and gave numbers twice.
+#[test]
+#[ignore = "slow"]
+fn the_end_of_a_broken_link_stands_in_for_no_kept_key() {
+    let nodes = ProxiedRing::start(&["--failure_timeout=2000"]);
+    nodes.cut(0, 1);
+    (0..2).for_each(|node| _ = ask_all(&nodes.ring, node, 0, "GET"));
+    let replies = [0, 1, 2].map(|node| ask_all(&nodes.ring, node, 1, "INCR"));
+    assert!(replies[..2].iter().all(|replies| replies.iter().any(|reply| is_refusal(reply))), "{replies:?}");
+    assert!(replies[2].iter().all(|reply| reply.parse::<u8>().is_ok()), "{replies:?}");
+    nodes.heal();
+    let count_of = |key: usize| 1 + replies.iter().filter(|replies| !is_refusal(&replies[key])).count();
+    assert_eq!(ask_all(&nodes.ring, 0, 1, "GET"), (0..KEYS_COUNT).map(|key| count_of(key).to_string()).collect::<Vec<_>>());
+}

@@ -1,0 +1,105 @@
+//! A failed disk, a wrong option, a long absence and a restore: none may lose kept keys, or take healthy nodes along.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use support::redis::Redis;
+use support::redis_server::Folder;
+use support::ring::{PORT, Ring, addresses, start};
+use support::wait::{until, within};
+
+use super::{KEYS_COUNT, ask_all};
+
+const OPTIONS: [&str; 4] = ["--cores=1", "--redundancy=2", "--failure_timeout=2000", "--database=1=keep"];
+
+fn data_dir(folder: &Folder) -> String {
+    format!("--data_dir={}/{{ip}}", folder.path().display())
+}
+
+/// Symptom: with one full disk, 29 % of the writes at healthy nodes failed until that node was killed.
+#[test]
+fn the_keys_of_a_node_whose_log_has_failed_fail_over() {
+    let folder = Folder::new();
+    let ring = Ring::joined(3, &[&OPTIONS[..], &["--durability=everysec", &data_dir(&folder)]].concat());
+    let switches = folder.path().join(format!("{}.switches", ring.ip(2)));
+    std::fs::create_dir_all(&switches).unwrap();
+    std::fs::write(switches.join("fail"), "").unwrap();
+    for node in 0..2 {
+        until(|| {
+            ask_all(&ring, node, 1, "SET 1") == ["OK"; KEYS_COUNT]
+                && ring.node(node).log().contains("its log cannot be written")
+        });
+    }
+    assert_eq!(ask_all(&ring, 0, 1, "INCR"), ["2"; KEYS_COUNT]);
+    assert_eq!(ask_all(&ring, 1, 1, "INCR"), ["3"; KEYS_COUNT]);
+}
+
+/// Symptom: one node that came back with another option made all nodes unready, but passed the probe on the clients' port itself.
+#[test]
+fn only_the_node_that_the_others_refuse_is_not_ready() {
+    let mut ring = Ring::start(3, &OPTIONS);
+    let is_ready = |ring: &Ring, node| ring.operate(node, &["wait", "ready", "1"]).1 == 0;
+    let probe = |ring: &Ring, node| ring.connect(node).line("GET /_/readyz HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    until(|| (0..3).all(|node| is_ready(&ring, node) && probe(&ring, node).contains(" 200 ")));
+    ring.node(2).stop();
+    let list = format!("--ringnode={}", [0, 1, 2].map(|node| ring.id(node)).join(","));
+    ring.options_of_all(&[&OPTIONS[..], &[&list, "--database=2=together"]].concat());
+    ring.restart(2);
+    assert!(!within(Duration::from_secs(1), || probe(&ring, 2).contains(" 200 ")));
+    assert_eq!([0, 1, 2].map(|node| is_ready(&ring, node)), [true, true, false]);
+}
+
+/// Symptom: two of five nodes were down for long. Both were removed, and with them a tenth of the kept keys.
+#[test]
+#[ignore = "slow"]
+fn nobody_is_removed_while_kept_keys_have_no_replica() {
+    let mut ring = Ring::joined(5, &[&OPTIONS[..], &["--removal_after=1"]].concat());
+    let states = |ring: &Ring| [3, 4].map(|node| ring.member(0, node)["state"].as_str().unwrap().to_string());
+    (3..5).for_each(|node| ring.kill(node));
+    // Gossip needs about 8 s to call a node down.
+    assert!(!within(Duration::from_secs(16), || states(&ring) != ["normal"; 2]));
+    assert_eq!(ring.come_back_or_join(0), 3);
+    until(|| states(&ring) == ["normal", "removed"]);
+}
+
+/// Symptom: a ring that was restored with `--adopt` was ready and settled with a third of its keys missing.
+#[test]
+fn an_adopted_folder_does_not_join_a_ring_unless_its_items_may_go() {
+    let (folder, places) = (Folder::new(), addresses(2));
+    let options = ["--cores=1", "--durability=always", &format!("--data_dir={}", folder.path().display())].map(String::from);
+    let mut former = start(&places[0], &options).unwrap();
+    assert_eq!(Redis::connect(&format!("{}:{PORT}", places[0])).ask("SET key 1"), "OK");
+    former.stop();
+    let ring = Ring::found(&["--cores=1"]);
+    let restored = [&options[..], &["--adopt".into(), format!("--join={}", ring.id(0))]].concat();
+    assert!(start(&places[1], &restored).unwrap_err().contains("--adopt would lose this folder's items"));
+    let _joined = start(&places[1], &[restored, vec!["--allow_loss".into()]].concat()).unwrap();
+    assert!(
+        std::fs::read_dir(folder.path()).unwrap().any(|entry| entry
+            .unwrap()
+            .file_name()
+            .to_string_lossy()
+            .starts_with("aside-"))
+    );
+}
+
+/// Symptom: a SCAN during which a node died missed a quarter of the keys. Cause: their heirs had been visited already.
+#[test]
+fn a_scan_finds_every_key_though_a_node_dies() {
+    let ring = Ring::start(3, &OPTIONS);
+    let keys: BTreeSet<String> = (0..600).map(|number| format!("key{number}")).collect();
+    let mut client = Redis::connect(&ring.id(0));
+    assert_eq!(client.ask(&format!("MSET {} 1", Vec::from_iter(keys.clone()).join(" 1 "))), "OK");
+    let (mut cursor, mut seen) = (None::<String>, BTreeSet::new());
+    while cursor.as_deref() != Some("0") {
+        let reply = client.ask(&format!("SCAN {} COUNT 20", cursor.as_deref().unwrap_or("0")));
+        let mut words = reply.split_whitespace().map(String::from);
+        cursor = words.next();
+        seen.extend(words);
+        if seen.len() > 300 && !ring.has_ended(2, Duration::ZERO) {
+            ring.kill(2);
+            assert_eq!(ask_all(&ring, 0, 0, "EXISTS"), ["0"; KEYS_COUNT]);
+        }
+    }
+    assert_eq!(seen, keys);
+}
