@@ -272,6 +272,9 @@ pub enum Mistake {
     /// A write of a kept key is acknowledged, though its coordinator has been cut off meanwhile.
     #[cfg(feature = "planted_faults")]
     LoneWriteAcknowledged,
+    /// The other owners do not learn which items are in use.
+    #[cfg(feature = "planted_faults")]
+    UsesUnreported,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -21,7 +21,7 @@ use super::inbound::{self, responses};
 use super::links::{Known, LinkId, LinkState, Links, Reach, Symptom};
 use super::mistakes::planted;
 use super::near_cache::{invalidation, subscriber};
-use super::replication::{anti_entropy, commit};
+use super::replication::{anti_entropy, commit, uses};
 use super::state::operations::{Moved, OpState, Operation, OperationId, Passage};
 use super::state::origin::{Origin, PeerRequest};
 use super::state::output::{Outbox, Outputs, ReplySink};
@@ -499,6 +499,7 @@ impl Turn<'_> {
         purge::purge_slice(self);
         purge::unowned_slice(self);
         anti_entropy::tick(self);
+        uses::tick(self);
         reload::tick(self);
         conflicts::delivery::tick(self);
         watermark::tick(self);

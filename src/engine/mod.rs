@@ -170,6 +170,8 @@ pub struct Engine {
     /// Uses that an item must have had beyond the usual to stay, while a store waits for room.
     uses_more: u32,
     queue_size: QueueSize,
+    /// `None` unless a ring wants the list.
+    spared: Option<eviction::spared::Spared>,
     sweep: Sweep,
     crawl: Crawl,
     fields: eviction::fields::Schedule,
@@ -373,6 +375,7 @@ impl Engine {
             fields: eviction::fields::Schedule::default(),
             covers: replication::record_tombstones::Covers::default(),
             counts: Counts::default(),
+            spared: None,
             may_refuse: options.eviction_disabled,
             collection_percent: None,
             hand: None,

@@ -73,13 +73,15 @@ pub enum Feature {
     Losers = 12,
     /// Heartbeats list the nodes that are down, and responses tell a node that it is down itself.
     FailureReports = 13,
+    /// The first owner tells the other owners which items are in use.
+    Uses = 14,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
         BatchedCopies, FailureReports, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks,
-        Unsaved, Wakeups,
+        Unsaved, Uses, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -94,6 +96,7 @@ const FEATURES: u64 = {
         | 1 << BatchedCopies as u8
         | 1 << Losers as u8
         | 1 << FailureReports as u8
+        | 1 << Uses as u8
 };
 
 /// The part of its former life that a node has restored from disk.

@@ -27,7 +27,7 @@ use super::drain::Drain;
 use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
 use super::near_cache::invalidation;
-use super::replication::{anti_entropy, receive, send};
+use super::replication::{anti_entropy, receive, send, uses};
 use super::reply::reject::{follows_refused, refuse, refuse_key};
 use super::state::operations::Passage;
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash, heartbeat};
@@ -39,7 +39,7 @@ use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
     self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, PutsFlags,
-    ReportFlags, Stamp,
+    ReportFlags, Stamp, VersionsFlags,
 };
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
@@ -160,6 +160,7 @@ pub(super) fn serve(
         }
         Kind::Versions if conflicts::has_runs(frame) => conflicts::serve(turn, from, frame, output),
         Kind::Versions if conflicts::delivery::has_loser(frame) => conflicts::delivery::serve(turn, from, frame, output),
+        Kind::Versions if VersionsFlags::USED.is_in(&frame.head) => uses::serve(turn, from, frame, output),
         Kind::Versions => anti_entropy::serve_versions(turn, from, frame, output),
         Kind::Missing => serve_missing(turn, from, frame, output),
         _ => Err(FrameError("an answer where a request was expected")),

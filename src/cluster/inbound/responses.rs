@@ -13,7 +13,7 @@ use crate::cluster::coordinator::{self, coalesce, fast_path, forward, records};
 use crate::cluster::links::{LinkId, LinkState, Symptom};
 use crate::cluster::mistakes::planted;
 use crate::cluster::near_cache::subscriber;
-use crate::cluster::replication::{self, anti_entropy, send};
+use crate::cluster::replication::{self, anti_entropy, send, uses};
 use crate::cluster::state::operations::{Attempt, OpState, OperationId};
 use crate::cluster::state::output::ReplySink;
 use crate::cluster::state::requests::{InFlight, Purpose};
@@ -215,6 +215,7 @@ fn dispatch(
         }
         Purpose::Digests(node, partitions) => return anti_entropy::on_digests_answer(turn, node, &partitions, frame),
         Purpose::Versions(node, list) => return anti_entropy::on_versions_answer(turn, node, &list, frame),
+        Purpose::Uses(node, list) => return uses::on_answer(turn, node, &list, frame),
         Purpose::Begin(node, generation) => handoff::on_begin_answer(turn, node, generation, frame.head.kind == Kind::Done),
         Purpose::Missing(node, generation) => handoff::on_missing_answer(turn, node, generation, frame.head.kind == Kind::Done),
         Purpose::Purged(node, generation, partitions) => {
@@ -249,7 +250,7 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
         }
         Some(Purpose::Copies(_, attempts)) => return Outcomes::of(frame, attempts.len(), horizon).map(drop),
         Some(Purpose::Digests(_, partitions)) => return frame::differing(frame, partitions.len()).map(drop),
-        Some(Purpose::Versions(_, list)) => return frame::differing(frame, list.len()).map(drop),
+        Some(Purpose::Versions(_, list) | Purpose::Uses(_, list)) => return frame::differing(frame, list.len()).map(drop),
         Some(Purpose::Stream(_)) => return frame::refused_copies(frame, horizon).map(drop),
         Some(Purpose::Fence(..)) if frame.head.kind == Kind::Done => {
             return frame::read_version(frame.meta, horizon).map(drop);
@@ -292,7 +293,7 @@ pub(in crate::cluster) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool
         }
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
-        Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) => {}
+        Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) | Purpose::Uses(..) => {}
         Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, false),
         Purpose::Loser(serial) => conflicts::delivery::on_loser_answer(turn, serial, false),
         Purpose::Probe(node, bytes) => mixed_versions::on_probed(turn, node, bytes, None),

@@ -11,7 +11,7 @@
 //!
 //! Correctness does not depend on this: hints, dirty partitions and reads keep the owners in agreement, and anti-entropy verifies
 //! that. `repair_stale_found` counts the stale replicas that it finds; any is a bug. If memory is short, owners legitimately hold
-//! different items. Such differences are left alone, except in `keep` databases, which never evict.
+//! different items. Such differences are left to `uses`, except in `keep` databases, which never evict.
 //!
 //! Anti-entropy runs while the ring is at rest, and takes at most 1 % of a core's time. It skips items that were written recently
 //! or expire soon, so that two owners that agree look equal.
@@ -408,7 +408,7 @@ pub(in crate::cluster) fn serve_versions(
     Ok(())
 }
 
-fn answer_to(turn: &Turn<'_>, from: PeerRequest, places: &[u32], output: &mut Buffer) {
+pub(super) fn answer_to(turn: &Turn<'_>, from: PeerRequest, places: &[u32], output: &mut Buffer) {
     let list: Vec<u8> = places.iter().flat_map(|place| place.to_le_bytes()).collect();
     frame::write(output, (Kind::Differ, 0, 0, from.id), turn.stamp(), Value::Bytes(&list), |_| {});
 }

@@ -9,7 +9,7 @@
 //!
 //!   send      sends one replica, whole or in parts     receive        stores the replicas of other nodes
 //!   fetch     fetches and merges replicas              commit         tracks writes that may not be on every owner
-//!                                                      anti_entropy   compares the owners in the background
+//!   uses      keeps the replicas of used items         anti_entropy   compares the owners in the background
 //! ```
 //!
 //! Lives here: the replicas of one command. Not here: its execution (`coordinator`), its reply (`reply`), deliveries to an owner
@@ -20,6 +20,7 @@ pub(super) mod commit;
 pub(super) mod fetch;
 pub(super) mod receive;
 pub(super) mod send;
+pub(super) mod uses;
 
 use arrayvec::ArrayVec;
 

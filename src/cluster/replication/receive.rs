@@ -67,7 +67,7 @@ pub(in crate::cluster) fn serve_put(
         refuse(turn, from, output);
         return Ok(());
     }
-    let waits = waits_for_sync(turn, frame, &put);
+    let waits = waits_for_sync(turn, frame, &put) && !super::uses::is_restoration(turn, from, &frame.head);
     let merge =
         |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_marked(turn, &put.replica, put.exempt, frame::is_marked(frame.meta)));
     let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge);

@@ -61,6 +61,11 @@ impl<'a> Destination<'a> {
         Self { has_base, ..self }
     }
 
+    /// Sets the item's local use count.
+    pub(super) fn with_uses(self, uses: u8) -> Self {
+        Self { uses, ..self }
+    }
+
     /// Marks the replica as a replay of a missed item rather than a new write. `uses` is the item's local use count.
     pub(in crate::cluster) fn replayed(self, uses: u8) -> Self {
         Self { is_replayed: true, uses, ..self }

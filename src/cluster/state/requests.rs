@@ -62,6 +62,8 @@ pub enum Purpose {
     Digests(PeerId, Box<[u32]>),
     /// Keys and versions: the value of a `Versions`.
     Versions(PeerId, Box<[u8]>),
+    /// A report of used items to a node.
+    Uses(PeerId, Box<[u8]>),
     /// A query about unsaved writes: the value of its `Versions`.
     Unsaved(LinkId, Box<[u8]>),
     /// Writes that this core has coordinated in the place of the core at the other end of this link.

@@ -33,6 +33,7 @@
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
 //! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
 //! databases and spills their values, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
+//! `spared` lists the items that stay, for their replicas.
 //!
 //! Lives here: choosing victims, draining. Not here: whether memory is short (`reclaim`), the queues (`store::segment`).
 //! The policy is S3-FIFO (SOSP'23), applied to segments; grouping by TTL follows Segcache (NSDI'21).
@@ -44,6 +45,7 @@ mod noeviction;
 pub(super) mod queue_size;
 pub(super) mod rebalance;
 pub(super) mod reclaim;
+pub(super) mod spared;
 pub(super) mod volatile;
 
 use super::Engine;
@@ -375,6 +377,7 @@ impl Engine {
     #[inline]
     fn count_lap(&mut self, place: IndexPlace, queue: Queue) {
         let slot = self.index.slot(place);
+        self.note_spared(slot);
         let frequency =
             if queue == Queue::Small || self.queue_size.main_is_stale() { 0 } else { slot.frequency().saturating_sub(1) };
         self.index.update(place, Slot::live(slot.location(), frequency, slot.fetched()));

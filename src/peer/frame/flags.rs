@@ -13,7 +13,7 @@
 //!   PUT_DONE   full       disk
 //!   PUTS_DONE  full       disk
 //!   BEGIN      shared     cache
-//!   VERSIONS   keeps all
+//!   VERSIONS   keeps all                                 used
 //! ```
 //!
 //! A released bit keeps its meaning, and readers ignore bits that they do not know.
@@ -169,6 +169,8 @@ flags! {
     struct VersionsFlags {
         /// The sender has never evicted an item.
         KEEPS_ALL = 1,
+        /// The list has the items that the sender keeps for their uses. Sent only with `Feature::Uses`.
+        USED = 16,
     }
 }
 

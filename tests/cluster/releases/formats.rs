@@ -99,7 +99,7 @@ fn features_keep_their_bits() {
         [8, 9, 10, 11]
     );
     assert_eq!(Offer::new(types::built_in(), 1 << 20).features & 0xfff, 0b1111_0111_1111);
-    assert_eq!([Feature::Losers as u8, Feature::FailureReports as u8], [12, 13]);
+    assert_eq!([Feature::Losers, Feature::FailureReports, Feature::Uses].map(|feature| feature as u8), [12, 13, 14]);
     assert_eq!(frame::PutsFlags::NEW.bits(), 1);
 }
 

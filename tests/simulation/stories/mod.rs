@@ -6,6 +6,7 @@
 
 pub(crate) mod coordinators;
 mod flushes;
+mod hot_keys;
 mod kept;
 mod moved;
 mod shared_links;

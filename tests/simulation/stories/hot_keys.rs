@@ -1,0 +1,54 @@
+//! A full cache with two replicas, whose hot keys are read all the time while pages that nobody reads flow through it.
+//!
+//! Symptom: the death of one node of three cost a third of the hot keys, as with one replica. Cause: only the first owner saw the
+//! reads, so the other one evicted them. Cure: the first owner reports the items that its eviction spares.
+
+use pbcache::cluster::Mistake;
+
+use super::{Story, plan_of};
+use crate::world::Plan;
+
+const HOT_COUNT: usize = 150;
+
+/// Commands that store and read a hot key. The keys are short strings, long strings, hashes and lists in turn.
+fn commands(number: usize) -> [String; 2] {
+    let value = "h".repeat(if number % 4 == 1 { 20_000 } else { 500 });
+    let words: [&[&str]; 2] = match number % 4 {
+        0 | 1 => [&["SET", &value], &["GET"]],
+        2 => [&["HSET", "field", &value], &["HGET", "field"]],
+        _ => [&["RPUSH", &value], &["LINDEX", "0"]],
+    };
+    words.map(|words| {
+        let key = format!("hot{number}");
+        let all = [&[words[0], &key], &words[1..]].concat();
+        format!("*{}\r\n{}", all.len(), all.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect::<String>())
+    })
+}
+
+fn missing(story: &mut Story) -> Vec<usize> {
+    (0..HOT_COUNT).filter(|&number| !story.ask(0, &commands(number)[1]).ends_with('h')).collect()
+}
+
+/// The number of hot keys that the death of a node costs.
+fn lost_count(mistake: Option<Mistake>) -> usize {
+    let mut story = Story::of_plan(Plan { memory_bytes: 6 << 20, ..plan_of(vec![1; 3], 2, mistake) });
+    let page = "p".repeat(3000);
+    for round in 0..60 {
+        for number in missing(&mut story) {
+            story.ask(0, &commands(number)[0]);
+        }
+        for number in 0..100 {
+            assert_eq!(story.ask(0, &format!("set page{round}:{number} 0 0 3000\r\n{page}\r\n")), "STORED");
+        }
+    }
+    assert_eq!(missing(&mut story), []);
+    story.world.crash(2);
+    story.pause(2000);
+    missing(&mut story).len()
+}
+
+#[test]
+fn the_replicas_of_a_full_cache_hold_what_is_read() {
+    let [with_reports, without] = [None, Some(Mistake::UsesUnreported)].map(lost_count);
+    assert!(with_reports <= HOT_COUNT / 50 && without > HOT_COUNT / 5, "{with_reports} and {without} of {HOT_COUNT}");
+}
