@@ -171,7 +171,7 @@ pub struct Engine {
     uses_more: u32,
     queue_size: QueueSize,
     /// `None` unless a ring wants the list.
-    spared: Option<eviction::spared::Spared>,
+    examined: Option<eviction::examined::Examined>,
     sweep: Sweep,
     crawl: Crawl,
     fields: eviction::fields::Schedule,
@@ -352,14 +352,13 @@ impl Engine {
     /// As `new`, with a known secret for the index: for tests that must be repeatable.
     pub fn with_secret(options: Options, arena: Arc<Arena>, secret: [u64; 2]) -> Self {
         let index = Index::new(&arena, secret).expect("the arena has room for a page per core");
-        let log = Log::new(&arena, options.cores);
         Self {
+            log: Log::new(&arena, options.cores),
             direct: None,
             version_bits: VersionBits::new(&options),
             options,
             arena,
             index,
-            log,
             last_version: Version::NONE,
             fence: Version::NONE,
             settled: Version::NONE,
@@ -375,7 +374,7 @@ impl Engine {
             fields: eviction::fields::Schedule::default(),
             covers: replication::record_tombstones::Covers::default(),
             counts: Counts::default(),
-            spared: None,
+            examined: None,
             may_refuse: options.eviction_disabled,
             collection_percent: None,
             hand: None,

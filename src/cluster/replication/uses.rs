@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!   the first owner's eviction spares a used item  --VERSIONS, used-->  the other owners count the uses
-//!                     the item, with its uses      <-----DIFFER------   those that they have evicted
+//!                     the item, with its uses      <-----DIFFER------   those that they lack
+//!                     the same, if it is in use    <-VERSIONS, used--   another owner has evicted it from its main queue
 //! ```
 //!
 //! Only the first owner serves reads, so to the others every item looks unread. A report costs some 40 bytes for each item and lap of
-//! its eviction queue, however often the item is read; a ring with spare memory sends none.
+//! its eviction queue, however often the item is read; a ring with spare memory sends none. The owners' main queues turn at different
+//! speeds, so a replica may go long before the first owner examines its item: hence the report in the other direction.
 //!
 //! Lives here: these reports. Not here: the count of uses (`engine::eviction`), replicas that a node has missed (`handoff`).
 
@@ -29,6 +31,7 @@ use crate::version::Version;
 struct Entry<'a> {
     key: Key<'a>,
     version: Version,
+    /// 0 if the sender has evicted the item.
     uses: u8,
 }
 
@@ -45,22 +48,42 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// Allows one restored item for each replica of a client's write. An owner with less memory evicts one used item for each that it
+/// gets, and the two nodes would go on for ever.
+#[derive(Default)]
+pub(in crate::cluster) struct Budget {
+    spent: u64,
+}
+
+impl Budget {
+    fn spend(&mut self, earned: u64) -> bool {
+        self.spent = self.spent.max(earned.saturating_sub(SAVINGS_MAX));
+        let has_credit = self.spent < earned;
+        self.spent += u64::from(has_credit);
+        has_credit
+    }
+}
+
 /// A report that is being collected for one link.
 struct Report {
     link: LinkId,
     list: Vec<u8>,
 }
 
-/// Reports the items that eviction has spared since the last tick.
+/// Reports the items that eviction has examined since the last tick.
 pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
     let has_replicas = turn.cluster.view.ring.redundancy() > 1 && !planted!(turn.cluster.options, UsesUnreported);
-    let (spared, mut reports) = (turn.engine.take_spared(has_replicas), Vec::<Report>::new());
-    for item in spared.iter() {
+    let (examined, mut reports) = (turn.engine.take_examined(has_replicas), Vec::<Report>::new());
+    for item in examined.iter() {
         let entry = Entry { key: Key::new(item.key), version: item.version, uses: item.uses };
         let owners = turn.owners(turn.bucket_of(entry.key.hash));
-        // If a replica reported the uses that it was told of, the owners would keep each other's items for ever.
-        let Some((_, others)) = owners.split_first().filter(|(first, _)| **first == turn.me()) else { continue };
-        for &node in others {
+        let receivers = match owners.iter().position(|&owner| owner == turn.me()) {
+            Some(0) if entry.uses > 0 => &owners[1..],
+            Some(1..) if entry.uses == 0 => &owners[..1],
+            // If a replica reported the uses that it was told of, the owners would keep each other's items for ever.
+            _ => &[],
+        };
+        for &node in receivers {
             let Some(link) = link_for(turn, node, entry.key.hash) else { continue };
             let open = reports.iter().rposition(|report| report.link == link && report.list.len() < frame::VERSIONS_BYTES_MAX);
             let open = open.unwrap_or_else(|| {
@@ -85,7 +108,7 @@ fn link_for(turn: &mut Turn<'_>, node: PeerId, hash: u64) -> Option<LinkId> {
     (has_room && links.agreement(node).is_some_and(|agreement| agreement.has(Feature::Uses))).then_some(link)
 }
 
-/// Counts the reported uses, and answers with the items that are absent here.
+/// Counts the reported uses, and answers with the items that are absent here. Sends the evicted items that are in use here.
 ///
 /// # Errors
 /// The frame is malformed.
@@ -99,7 +122,11 @@ pub(in crate::cluster) fn serve(
     let may_ask = turn.shares_view(&frame.head) && !turn.cluster.handoffs.is_purging();
     for place in 0.. {
         let Some(Entry { key, version, uses }) = Entry::read(&mut list, horizon)? else { break };
-        if turn.engine.header_of(&key, turn.now).is_some() {
+        if uses == 0 {
+            if let Some(node) = from.node.filter(|_| turn.engine.is_in_use(&key)) {
+                restore(turn, node, &key, version);
+            }
+        } else if turn.engine.header_of(&key, turn.now).is_some() {
             turn.engine.note_uses(&key, uses);
         } else if may_ask && turn.routes.core_of(key.hash) == turn.core && version > turn.engine.fence_of(&key) {
             absent.push(place);
@@ -109,7 +136,7 @@ pub(in crate::cluster) fn serve(
     Ok(())
 }
 
-/// Sends a node the reported items that it lacks. An item that may be stale here is not sent: that node may have evicted a newer one.
+/// Sends a node the reported items that it lacks.
 ///
 /// # Errors
 /// The frame is malformed.
@@ -120,20 +147,28 @@ pub(in crate::cluster) fn on_answer(
     frame: &Frame<'_>,
 ) -> Result<(), FrameError> {
     let (mut absent, horizon) = (frame::differing(frame, list.len())?.into_iter().peekable(), turn.horizon());
-    if !turn.cluster.leases.has_all(turn.at) || turn.cluster.is_changing() || !turn.cluster.view.has(node) {
-        return Ok(());
-    }
     for place in 0.. {
-        let Some(Entry { key, version, uses }) = Entry::read(&mut list, horizon)? else { break };
-        // A later version has its own replica on the way.
-        let is_due = absent.next_if_eq(&place).is_some()
-            && !turn.is_missing(key.hash)
-            && turn.engine.header_of(&key, turn.now).is_some_and(|item| item.version == version);
-        if is_due && let Some(link) = link_for(turn, node, key.hash) {
-            send::send(turn, &key, Destination::new(node, link, Along::default()).with_uses(uses), |_| Purpose::Repair);
+        let Some(Entry { key, version, .. }) = Entry::read(&mut list, horizon)? else { break };
+        if absent.next_if_eq(&place).is_some() {
+            restore(turn, node, &key, version);
         }
     }
     Ok(())
+}
+
+/// Sends an owner a version that it lacks. A later version has its own replica on the way; and an item that may be stale here stays
+/// here, because that owner may have evicted a newer one.
+fn restore(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>, version: Version) {
+    let is_current = turn.cluster.leases.has_all(turn.at) && !turn.cluster.is_changing() && !turn.is_missing(key.hash);
+    if is_current
+        && turn.owns(node, key.hash)
+        && turn.engine.header_of(key, turn.now).is_some_and(|item| item.version == version)
+        && let Some(link) = link_for(turn, node, key.hash)
+        && turn.cluster.restorations.spend(turn.cluster.figures.copies_sent)
+    {
+        let to = Destination::new(node, link, Along::default()).with_uses(turn.engine.uses(key).max(1));
+        send::send(turn, key, to, |_| Purpose::Repair);
+    }
 }
 
 /// Whether a `Put` only restores a used item. No node relies on it, so it needs no sync of the log.
@@ -142,6 +177,8 @@ pub(super) fn is_restoration(turn: &Turn<'_>, from: PeerRequest, head: &frame::H
     head.flags > 0 && !head.is_replayed() && from.node.is_some_and(sends_reports)
 }
 
+/// Most items that are restored without a further write: a few lists of eviction.
+const SAVINGS_MAX: u64 = 16 << 10;
 /// Bytes in flight from which this core sends no reports and no items for them.
 const BYTES_IN_FLIGHT_MAX: usize = limits::PEER_OUTSTANDING_BYTES_MAX / 4;
 

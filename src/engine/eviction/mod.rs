@@ -33,19 +33,19 @@
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
 //! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
 //! databases and spills their values, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
-//! `spared` lists the items that stay, for their replicas.
+//! `examined` lists the outcomes for the replicas of a ring.
 //!
 //! Lives here: choosing victims, draining. Not here: whether memory is short (`reclaim`), the queues (`store::segment`).
 //! The policy is S3-FIFO (SOSP'23), applied to segments; grouping by TTL follows Segcache (NSDI'21).
 
 pub(super) mod crawler;
+pub(super) mod examined;
 pub(super) mod fields;
 pub(super) mod maintenance;
 mod noeviction;
 pub(super) mod queue_size;
 pub(super) mod rebalance;
 pub(super) mod reclaim;
-pub(super) mod spared;
 pub(super) mod volatile;
 
 use super::Engine;
@@ -328,6 +328,9 @@ impl Engine {
         self.statistics.evicted_time_s = u64::from(record.idle_s(self.now.seconds()));
         let (bytes, queue) = (record.record_bytes() + self.log.extent_bytes(record), self.queue_of(location));
         let queue = if queue == Queue::Small { queue } else { Queue::Main };
+        if queue == Queue::Main {
+            self.note_examined(location, 0);
+        }
         self.note_loss(location);
         self.reap(location);
         self.queue_size.evicted(queue, bytes, self.log.held_bytes());
@@ -377,7 +380,9 @@ impl Engine {
     #[inline]
     fn count_lap(&mut self, place: IndexPlace, queue: Queue) {
         let slot = self.index.slot(place);
-        self.note_spared(slot);
+        if slot.frequency() > 0 {
+            self.note_examined(slot.location(), slot.frequency());
+        }
         let frequency =
             if queue == Queue::Small || self.queue_size.main_is_stale() { 0 } else { slot.frequency().saturating_sub(1) };
         self.index.update(place, Slot::live(slot.location(), frequency, slot.fetched()));

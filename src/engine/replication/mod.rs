@@ -320,6 +320,12 @@ impl Engine {
         place.map_or(0, |place| self.uses_of(self.index.slot(place)))
     }
 
+    /// Whether an item was used since eviction last examined it.
+    pub(crate) fn is_in_use(&self, key: &Key<'_>) -> bool {
+        let place = self.index.find(self.index.hash(key), |location| self.log.record(location).key() == key.bytes);
+        place.is_some_and(|place| self.index.slot(place).frequency() > 0)
+    }
+
     /// Gives a received item the use count that it had on the sender, so that eviction keeps it as long here.
     pub fn note_uses(&mut self, key: &Key<'_>, count: u8) {
         let log = &self.log;

@@ -169,7 +169,7 @@ flags! {
     struct VersionsFlags {
         /// The sender has never evicted an item.
         KEEPS_ALL = 1,
-        /// The list has the items that the sender keeps for their uses. Sent only with `Feature::Uses`.
+        /// The list has the items that the sender's eviction has examined, with their uses. Sent only with `Feature::Uses`.
         USED = 16,
     }
 }

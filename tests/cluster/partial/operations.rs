@@ -103,3 +103,20 @@ fn a_scan_finds_every_key_though_a_node_dies() {
     }
     assert_eq!(seen, keys);
 }
+
+/// The larger node never evicts, so its items stay in use, and the smaller one evicts one of them for each that is restored.
+#[test]
+#[ignore = "slow"]
+fn an_owner_with_less_memory_is_not_refilled_for_ever() {
+    let ring = Ring::joined_with(&OPTIONS[..3], &[&["--memory_size=200"], &["--memory_size=16"]]);
+    let (mut client, value) = (Redis::connect(&ring.id(0)), "v".repeat(4000));
+    for key in 0..12_000 {
+        assert_eq!(client.ask(&format!("SET k{key} {value}; STRLEN k{key}; GETRANGE k{key} 0 0")), "OK; 4000; v");
+    }
+    let evictions = || ring.connect(1).stat("", "evictions");
+    assert_ne!(evictions(), "0");
+    until(|| {
+        let before = evictions();
+        !within(Duration::from_millis(500), || client.ask("GET k0").is_empty() || evictions() != before)
+    });
+}

@@ -10,9 +10,9 @@ use crate::world::Plan;
 
 const HOT_COUNT: usize = 150;
 
-/// Commands that store and read a hot key. The keys are short strings, long strings, hashes and lists in turn.
+/// Commands that store and read a hot key. The keys are short strings, longer strings, hashes and lists in turn.
 fn commands(number: usize) -> [String; 2] {
-    let value = "h".repeat(if number % 4 == 1 { 20_000 } else { 500 });
+    let value = "h".repeat(if number % 4 == 1 { 8000 } else { 500 });
     let words: [&[&str]; 2] = match number % 4 {
         0 | 1 => [&["SET", &value], &["GET"]],
         2 => [&["HSET", "field", &value], &["HGET", "field"]],
@@ -29,19 +29,20 @@ fn missing(story: &mut Story) -> Vec<usize> {
     (0..HOT_COUNT).filter(|&number| !story.ask(0, &commands(number)[1]).ends_with('h')).collect()
 }
 
-/// The number of hot keys that the death of a node costs.
-fn lost_count(mistake: Option<Mistake>) -> usize {
+/// The number of hot keys that the death of a node costs. Keys that are hot from the start enter the main queue unexamined.
+fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
     let mut story = Story::of_plan(Plan { memory_bytes: 6 << 20, ..plan_of(vec![1; 3], 2, mistake) });
     let page = "p".repeat(3000);
-    for round in 0..60 {
-        for number in missing(&mut story) {
-            story.ask(0, &commands(number)[0]);
+    for round in 0..first_hot_round + 40 {
+        // A large item needs three uses to stay.
+        for _ in (0..3).filter(|_| round >= first_hot_round) {
+            missing(&mut story).into_iter().for_each(|number| _ = story.ask(0, &commands(number)[0]));
         }
         for number in 0..100 {
             assert_eq!(story.ask(0, &format!("set page{round}:{number} 0 0 3000\r\n{page}\r\n")), "STORED");
         }
     }
-    assert_eq!(missing(&mut story), []);
+    assert_eq!(missing(&mut story), [0; 0]);
     story.world.crash(2);
     story.pause(2000);
     missing(&mut story).len()
@@ -49,6 +50,7 @@ fn lost_count(mistake: Option<Mistake>) -> usize {
 
 #[test]
 fn the_replicas_of_a_full_cache_hold_what_is_read() {
-    let [with_reports, without] = [None, Some(Mistake::UsesUnreported)].map(lost_count);
-    assert!(with_reports <= HOT_COUNT / 50 && without > HOT_COUNT / 5, "{with_reports} and {without} of {HOT_COUNT}");
+    let counts =
+        [(0, None), (40, None), (40, Some(Mistake::UsesUnreported))].map(|(round, mistake)| lost_count(round, mistake));
+    assert!(counts[0].max(counts[1]) <= HOT_COUNT / 50 && counts[2] > HOT_COUNT / 10, "{counts:?} of {HOT_COUNT}");
 }
