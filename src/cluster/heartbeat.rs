@@ -223,7 +223,7 @@ mod tests {
     fn failure_reports_keep_their_bytes() {
         let entry = |id| Entry { id: NodeId::new(id).unwrap(), address: format!("{id}:1"), weight: 1, zone: String::new() };
         let view = View::new(&["a", "b"].map(entry), &entry("a").id, 64, 2).unwrap();
-        assert_eq!(encode(&view, view.others()), [0; 8]);
+        assert_eq!(encode(&view, view.others()), [63, 132, 216, 68, 28, 11, 90, 87]);
         assert_eq!([frame::HOPS_RECEIVER_DOWN, DoneFlags::LOG_FAILED.bits()], [1, 2]);
     }
 }

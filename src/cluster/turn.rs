@@ -259,11 +259,14 @@ impl Turn<'_> {
 
     /// As `handle_response`. The replies to plain requests are offered to `clients`, and become outputs only if they are not taken there.
     pub(crate) fn respond(&mut self, link: LinkId, frame: &Frame<'_>, clients: &mut ReplySink<'_>) -> Result<(), FrameError> {
-        let result = match self.cluster.links.is_on_trial(link) {
-            true => self.respond_on_trial(link, frame),
-            false => responses::respond(self, link, frame, clients).map(|unfit| {
-                unfit.into_iter().for_each(|symptom| self.begin_probation(link, symptom));
-            }),
+        let result = if self.cluster.links.link(link).state.is_open() {
+            let unfit = responses::respond(self, link, frame, clients);
+            unfit.map(|unfit| unfit.into_iter().for_each(|symptom| self.begin_probation(link, symptom)))
+        } else if self.cluster.links.is_on_trial(link) {
+            self.respond_on_trial(link, frame)
+        } else {
+            // An earlier frame of the same input has closed the link.
+            Ok(())
         };
         coordinator::advance_woken(self);
         result

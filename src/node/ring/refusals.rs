@@ -45,6 +45,8 @@ struct Round {
     sentences: Vec<String>,
     ended_at: Option<Instant>,
     is_running: bool,
+    /// An earlier round has found no reason against this node.
+    has_passed: bool,
 }
 
 /// The result of a handshake with a member.
@@ -89,10 +91,12 @@ impl Refusals {
             return round;
         }
         let (refusals, members, nodes_count) = (self.clone(), unlinked(view, &self.cores.shared), view.nodes.len());
+        let has_passed = round.has_passed;
         let run = move || {
             let answers = at_once(&members, |member| refusals.of_member(member));
-            let sentences = prevailing(answers, nodes_count, refusals.cores.shared.services.is_filled());
-            *refusals.round() = Round { sentences, ended_at: Some(Instant::now()), is_running: false };
+            let sentences = prevailing(answers, nodes_count, has_passed);
+            let has_passed = has_passed || sentences.is_empty();
+            *refusals.round() = Round { sentences, ended_at: Some(Instant::now()), is_running: false, has_passed };
             refusals.ended.notify_all();
         };
         round.is_running = start_thread("pbcache-greet", run).is_ok();

@@ -238,6 +238,9 @@ pub struct Head {
 pub struct Horizon(Version);
 
 impl Horizon {
+    /// For a reader that uses no version.
+    pub(crate) const UNBOUNDED: Self = Self(Version::MAX);
+
     /// At this moment. Two clocks may differ by `PEER_CLOCK_SKEW_MS_MAX`, and each may have taken over the time of a third one.
     pub fn at(now: Timestamp) -> Self {
         Self(Version::last_at(now.plus_ms(2 * PEER_CLOCK_SKEW_MS_MAX)))

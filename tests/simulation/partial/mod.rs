@@ -42,7 +42,7 @@ enum Fault {
 impl Fault {
     fn draw(random: &mut Random, nodes_count: usize) -> Self {
         // Around the lease, the bound on a good heartbeat, and the failure timeout.
-        let round_trip_ms = [180, 230, 260, 290, 310, 350, 450, 520, 700, 1500][random.below(10) as usize];
+        let round_trip_ms = [180, 196, 230, 290, 310, 350, 450, 520, 700, 1500][random.below(10) as usize];
         match random.below(12) {
             0 | 1 => Self::Split(1 + random.below(nodes_count as u64 / 2) as usize),
             2 => Self::Mute,

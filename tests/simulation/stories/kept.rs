@@ -120,7 +120,7 @@ impl Scene {
             }
         }
         let mut damage = Damage::default();
-        for pause_ms in [2000, 100_000] {
+        for pause_ms in [100, 1000, 100_000] {
             self.story.pause(pause_ms);
             for number in 0..KEYS_COUNT {
                 let reply = self.ask(&format!("GET job{number}"));

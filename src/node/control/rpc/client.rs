@@ -32,7 +32,6 @@ use crate::runtime::shared::Shared;
 use crate::runtime::tls::Settings;
 use crate::runtime::tls::nodes::{ClusterTls, Upgrade};
 use crate::runtime::tls::records::Records;
-use crate::time::Timestamp;
 
 /// Sends requests to other nodes, under the TLS rule of the node that it belongs to.
 #[derive(Clone)]
@@ -188,7 +187,8 @@ impl RpcClient {
                 }
             }
             if stream.is_open() {
-                let horizon = Horizon::at(Timestamp { unix_ms: (self.clock)() });
+                // No version of a reply is used, and after all clocks were set back, the ring's versions are ahead of them.
+                let horizon = Horizon::UNBOUNDED;
                 let read = stream.frames(fresh, (&self.caller.arena, horizon), &mut |frame, _| {
                     answer = answer.take().or(answer_of(frame));
                     Ok(true)

@@ -45,7 +45,7 @@ pub(in crate::runtime) fn overdue_strangers(
             // The replies to a login fit into any socket buffer. These unsent ones would take memory from items.
             Conversation::Client(client) if connection.unsent => (&mut client.session.login, Duration::from_secs(1)),
             Conversation::Client(client) => (&mut client.session.login, hastened(LOGIN_TIMEOUT)),
-            Conversation::Node(node) if node.peer.is_unproven() => (&mut node.session.login, hastened(PROOF_TIMEOUT)),
+            Conversation::Node(node) if node.peer.is_unproven() => (&mut node.session.login, PROOF_TIMEOUT),
             Conversation::Node(_) => continue,
         };
         login.stranger_s = login.stranger_s.saturating_add(1);
