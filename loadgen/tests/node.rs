@@ -293,8 +293,9 @@ fn misses(name: &str, more: &str, node_options: &str) -> (Option<i32>, String, V
     let (trace, node) = (trace(&folder), program());
     let server = format!("{} --ip 127.0.0.1 --cores 1 --port {{port}} --memory_size {{mib}} {node_options}", node.display());
     let at = folder.display();
+    // The code of a test build takes up to 30 MiB, as the page cache has it, and a node at least 8 more.
     let line = format!(
-        "misses --trace {} --memory 32 --shares 10,40 {more} --json {at}/json --csv {at}/csv --svg {at}",
+        "misses --trace {} --memory 48 --shares 10,40 {more} --json {at}/json --csv {at}/csv --svg {at}",
         trace.display()
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
@@ -312,7 +313,7 @@ fn misses(name: &str, more: &str, node_options: &str) -> (Option<i32>, String, V
 #[test]
 fn miss_ratios_lie_between_what_every_cache_misses_and_what_must_not_be_missed() {
     for more in ["", "--values --spread 20"] {
-        let (code, said, value) = misses(if more.is_empty() { "plain" } else { "values" }, more, "");
+        let (code, said, value) = misses(if more.is_empty() { "plain" } else { "values" }, more, "--max_item_size 2m");
         assert_eq!(code, Some(0), "{said}");
         let curve = &value["traces"][0];
         let first = curve["first_reads"].as_f64().unwrap();
@@ -325,7 +326,7 @@ fn miss_ratios_lie_between_what_every_cache_misses_and_what_must_not_be_missed()
             let (misses, resident) = (server["misses"].as_f64().unwrap(), server["resident_mib"].as_f64().unwrap());
             assert!(misses >= first && (share < 40.0 || misses <= first + 0.01), "{misses} of {first}: {said}");
             // The kernel may drop pages of the program's code at any time. Without a calibration, the excess is above 20 MiB.
-            assert!((resident - 32.0).abs() <= 6.0 && server["refused"] == 0, "{said}");
+            assert!((resident - 48.0).abs() <= 6.0 && server["refused"] == 0, "{said}");
         }
     }
 }
