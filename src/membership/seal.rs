@@ -65,6 +65,8 @@ impl fmt::Display for Unopened {
 #[derive(Clone, Debug)]
 pub struct Seal {
     key: [u8; 32],
+    /// Opens datagrams too, while the ring's secret changes.
+    second_key: Option<[u8; 32]>,
     ring_id: u64,
 }
 
@@ -72,7 +74,12 @@ impl Seal {
     /// Of one ring of one cluster; `secret` is what both ends derive from its secret, if it has one.
     pub fn new(secret: Option<[u8; 32]>, cluster: &str, ring_id: u64) -> Self {
         let material = secret.as_ref().map_or(cluster.as_bytes(), |secret| secret.as_slice());
-        Self { key: blake3::derive_key("pbcache gossip 1", material), ring_id }
+        Self { key: key_of(material), second_key: None, ring_id }
+    }
+
+    /// Has datagrams opened that are sealed by this secret too.
+    pub(crate) fn with_second_secret(self, secret: Option<[u8; 32]>) -> Self {
+        Self { second_key: secret.map(|secret| key_of(&secret)), ..self }
     }
 
     /// A body in its envelope.
@@ -81,7 +88,7 @@ impl Seal {
         packet.extend_from_slice(&[VERSION, kind as u8]);
         packet.extend_from_slice(&self.ring_id.to_le_bytes());
         packet.extend_from_slice(&unix_ms.to_le_bytes());
-        let mac = self.mac(&packet, body);
+        let mac = mac_of(&self.key, &packet, body);
         packet.extend_from_slice(&mac);
         packet.extend_from_slice(body);
         packet
@@ -97,7 +104,7 @@ impl Seal {
         if head[0] != VERSION {
             return Err(Unopened::Version);
         }
-        if !is_same(mac, &self.mac(head, body)) {
+        if !std::iter::once(&self.key).chain(&self.second_key).any(|key| is_same(mac, &mac_of(key, head, body))) {
             return Err(Unopened::Seal);
         }
         let number = |at: usize| head[at..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
@@ -114,17 +121,21 @@ impl Seal {
             _ => Err(Unopened::Garbled),
         }
     }
-
-    fn mac(&self, head: &[u8], body: &[u8]) -> [u8; MAC_BYTES] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.key);
-        let whole = hasher.update(head).update(body).finalize();
-        std::array::from_fn(|index| whole.as_bytes()[index])
-    }
 }
 
 /// Whether two macs are equal; how much of a guess was right shows in nothing.
 fn is_same(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
     a.iter().zip(b).fold(0, |differing, (a, b)| differing | (a ^ b)) == 0
+}
+
+fn mac_of(key: &[u8; 32], head: &[u8], body: &[u8]) -> [u8; MAC_BYTES] {
+    let mut hasher = blake3::Hasher::new_keyed(key);
+    let whole = hasher.update(head).update(body).finalize();
+    std::array::from_fn(|index| whole.as_bytes()[index])
+}
+
+fn key_of(material: &[u8]) -> [u8; 32] {
+    blake3::derive_key("pbcache gossip 1", material)
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     lower_clients(&mut config);
     disk::redis_files::choose_data_dir(&mut config);
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
+    let tls = tls.with_second_key(ring::secret::second_key(config.tls.settings.second_secret_file.as_deref())?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
     let security = ring::security(&config.options, tls.between_nodes())?;
     let check_behind = check_behind(&config, security)?;
@@ -215,7 +216,7 @@ impl ControlPlane {
         let cross_node =
             txn::start_with(requests.together, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
         let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
-        super::ring::clock_steps::watch(&cores.shared, &published);
+        super::ring::clock_steps::watch(&cores.shared, published);
         start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
         let facts = Arc::new(Facts {
             shared: cores.shared.clone(),

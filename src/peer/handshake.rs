@@ -88,6 +88,8 @@ pub struct Accepting {
     begun: bool,
     /// Both sides have an offer.
     exchanges_offers: bool,
+    /// A key that is accepted beside that of `local`, while the ring's secret changes.
+    pub(super) second_key: Option<[u8; 32]>,
     /// The id that the caller has named; not proven.
     pub(super) caller: Option<String>,
     /// Of a side that has an offer, once the handshake is done.
@@ -147,7 +149,16 @@ impl Accepting {
 
     /// As `new`, for a side that may have an offer.
     pub(super) fn offering(local: Local, offer: Option<Arc<Offer>>) -> Self {
-        Self { local, offer, answered: None, begun: false, exchanges_offers: false, caller: None, agreement: None }
+        Self {
+            local,
+            offer,
+            answered: None,
+            begun: false,
+            exchanges_offers: false,
+            second_key: None,
+            caller: None,
+            agreement: None,
+        }
     }
 
     /// As for [`Connecting::feed`]. On an error, the sentence is in `output` for the other side too.
@@ -183,16 +194,15 @@ impl Accepting {
             };
             let (mac, offered) = payload.split_at(payload.len().min(MAC_BYTES));
             let said = [&hello[..], &answer, offered];
-            if !is_mac(mac, mac_of(self.local.key, b"connect", said)) {
-                return Err(wrong_secret(&peer.id));
-            }
+            let mut keys = std::iter::once(self.local.key).chain(self.second_key.map(Some));
+            let key = keys.find(|&key| is_mac(mac, mac_of(key, b"connect", said))).ok_or_else(|| wrong_secret(&peer.id))?;
             if !offered.is_empty() && !self.exchanges_offers {
                 return Err(garbled());
             }
             if let Some(offer) = &self.offer {
                 self.agreement = Some(offer.admit(offer.agree(offered, (&self.local.identity.id, &peer.id))?, &peer)?);
             }
-            put(OK, mac_of(self.local.key, b"accept", said).as_bytes(), output);
+            put(OK, mac_of(key, b"accept", said).as_bytes(), output);
             return Ok(Progress::Done(peer));
         }
         Ok(Progress::Wait)

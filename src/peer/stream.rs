@@ -62,6 +62,14 @@ impl Stream {
         Self::new(Stage::Called(Box::new(Accepting::offering(local, Some(offer)))), value_bytes_max)
     }
 
+    /// Has the called side accept this key too.
+    pub(crate) fn with_second_key(mut self, key: Option<[u8; 32]>) -> Self {
+        if let Stage::Called(accepting) = &mut self.stage {
+            accepting.second_key = key;
+        }
+        self
+    }
+
     fn new(stage: Stage, value_bytes_max: usize) -> Self {
         let decoder = Decoder { value_bytes_max, ..Decoder::default() };
         Self { stage, decoder, agreement: None, output: Buffer::default(), replies: OpenReplies::default() }

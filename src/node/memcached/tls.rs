@@ -52,6 +52,7 @@ pub(in crate::node) fn with_settings(mut lines: Lines, settings: &Settings) -> L
         ("tls_users", yes(settings.names_users)),
         ("admin_tls", yes(settings.is_for_admin)),
         ("cluster_tls", yes(settings.is_between_nodes)),
+        ("second_secret_file", if settings.second_secret_file.is_some() { "given" } else { "none" }.into()),
         ("enable_ssl", yes(settings.mode == Mode::Only)),
     ];
     lines.extend(own.map(|(name, value)| (format!("pbcache_{name}"), value)));

@@ -377,6 +377,8 @@ pub const ROWS: &[Row] = &[
         .doc("Name of the ring. The node refuses nodes with another name."),
     row(RING, "cluster_secret_file", One("FILE"), "")
         .doc("File with the secret that the nodes of a ring share. Needed for --join between machines."),
+    row(RING, "second_secret_file", One("FILE"), "")
+        .doc("File with a secret that this node accepts from others too, but does not send. For changing the secret node by node."),
     row(DISK, "data_dir", One("DIR"), "")
         .doc("Folder for the log, the snapshots and the member table. A restarted node finds its ring through that table."),
     row(DISK, "durability", One("MODE"), "none")

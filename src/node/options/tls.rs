@@ -23,6 +23,7 @@ pub(super) const NAMES: &[&str] = &[
     "tls_users",
     "admin_tls",
     "cluster_tls",
+    "second_secret_file",
     "enable_ssl",
 ];
 
@@ -50,6 +51,8 @@ impl TlsOptions {
             names_users: values.is_set("tls_users"),
             is_for_admin: values.is_set("admin_tls"),
             is_between_nodes: values.is_set("cluster_tls"),
+            second_secret_file: path("second_secret_file")?,
+            second_key: None,
         };
         let tls = Self { rules: rules(values, options, &settings)?, settings };
         tls.check_certificate(values)?;
@@ -58,6 +61,10 @@ impl TlsOptions {
         if tls.settings.is_between_nodes && options.cluster_secret_file.is_none() {
             let sentence = "option --cluster_tls needs the secret by which nodes know each other; give --cluster_secret_file.";
             return conflict(&["cluster_tls"], sentence.into());
+        }
+        if tls.settings.second_secret_file.is_some() && options.cluster_secret_file.is_none() {
+            let sentence = "option --second_secret_file adds to the ring's secret; give --cluster_secret_file too.";
+            return conflict(&["second_secret_file"], sentence.into());
         }
         Ok(tls)
     }

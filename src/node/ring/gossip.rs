@@ -105,7 +105,8 @@ impl Handle {
             let served = runtime.block_on(async move {
                 let socket = tokio::net::UdpSocket::from_std(socket)?;
                 let now = clock(&begin.shared);
-                let seal = Seal::new(begin.setup.key, &begin.setup.identity.cluster, begin.ring_id);
+                let seal = Seal::new(begin.setup.key, &begin.setup.identity.cluster, begin.ring_id)
+                    .with_second_secret(begin.shared.services.tls.settings().second_key);
                 let swim = Swim::new(begin.own, seal, u64::from_le_bytes(seed), now);
                 let mut talk =
                     GossipTask { begin, swim, socket, notices, seen: theirs, contacts: Vec::new(), said: BTreeMap::new() };

@@ -42,6 +42,12 @@ pub fn read_file(path: Option<&Path>) -> Result<Option<Vec<u8>>, StartError> {
     Ok(path.map(read_literally).transpose()?.map(|literal| as_meant(&literal).unwrap_or(literal)))
 }
 
+/// The key of `--second_secret_file`; `None` where there is no such option.
+pub(in crate::node) fn second_key(path: Option<&Path>) -> Result<Option<[u8; 32]>, StartError> {
+    let renamed = |StartError(why): StartError| StartError(why.replacen("--cluster_secret_file", "--second_secret_file", 1));
+    Ok(read_file(path).map_err(renamed)?.map(|secret| key_of(&secret)))
+}
+
 /// As `read`, but with all bytes of the file where a running member of the ring has read it so.
 pub(crate) fn of_ring(options: &Options, tls: ClusterTls) -> Result<Option<Vec<u8>>, StartError> {
     let Some(path) = &options.cluster_secret_file else { return Ok(None) };

@@ -31,6 +31,12 @@ impl Prepared {
         Ok(Self { options: options.clone(), certificates })
     }
 
+    /// Sets the key of `--second_secret_file`.
+    pub fn with_second_key(mut self, key: Option<[u8; 32]>) -> Self {
+        self.options.settings.second_key = key;
+        self
+    }
+
     /// The rule for calls to other nodes during the start. After `configure`, the node's threads read it from `Shared`.
     pub fn between_nodes(&self) -> ClusterTls {
         ClusterTls::of(&self.options.settings)

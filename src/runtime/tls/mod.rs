@@ -67,6 +67,9 @@ pub(crate) struct Settings {
     pub names_users: bool,
     pub is_for_admin: bool,
     pub is_between_nodes: bool,
+    pub second_secret_file: Option<PathBuf>,
+    /// Derived from that file at the start.
+    pub second_key: Option<[u8; 32]>,
 }
 
 /// Whether a listener speaks TLS.

@@ -42,15 +42,16 @@ const LENGTH_BYTES: usize = 4;
 /// Made when the first caller wants TLS.
 static OWN: LazyLock<Result<(Arc<ServerConfig>, CertificateDer<'static>), Error>> = LazyLock::new(server_config);
 
-/// Whether a node has `--cluster_tls`. Every connection between nodes needs this rule, and only settings can make one.
+/// Whether a node has `--cluster_tls`, and a second secret. Every connection between nodes needs this rule, and only settings can make one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterTls {
     is_required: bool,
+    second_key: Option<[u8; 32]>,
 }
 
 impl ClusterTls {
     pub fn of(settings: &Settings) -> Self {
-        Self { is_required: settings.is_between_nodes }
+        Self { is_required: settings.is_between_nodes, second_key: settings.second_key }
     }
 
     /// False if this side speaks plain text until the other side asks for TLS.
@@ -87,7 +88,10 @@ enum Stage {
 impl Upgrade {
     /// Of a connection that the other side has made.
     pub fn called(local: Local, offer: Arc<Offer>, tls: ClusterTls) -> (Box<Self>, Stream) {
-        (Self::new(false, local.clone(), Some(offer.clone()), tls), Stream::called_with(local, offer))
+        (
+            Self::new(false, local.clone(), Some(offer.clone()), tls),
+            Stream::called_with(local, offer).with_second_key(tls.second_key),
+        )
     }
 
     /// Of a connection that this side has made: says hello, in TLS or in the handshake of nodes.
@@ -195,6 +199,7 @@ impl Upgrade {
         let certificate = if self.is_caller { certificate } else { OWN.as_ref().ok().map(|(_, own)| own.clone()) };
         let (key, certificate) = self.local.key.zip(certificate).ok_or(NO_TLS_THERE)?;
         self.local.key = Some(key_within_tls(&key, &certificate));
+        self.tls.second_key = self.tls.second_key.map(|key| key_within_tls(&key, &certificate));
         records.send_first(std::mem::take(&mut stream.output.bytes));
         self.stage = Stage::Sealed(records);
         self.begin(stream);
@@ -205,7 +210,7 @@ impl Upgrade {
     fn begin(&self, stream: &mut Stream) {
         match (self.local.clone(), self.offer.clone()) {
             (local, Some(offer)) if self.is_caller => stream.call_with(local, offer),
-            (local, Some(offer)) => *stream = Stream::called_with(local, offer),
+            (local, Some(offer)) => *stream = Stream::called_with(local, offer).with_second_key(self.tls.second_key),
             (local, None) => stream.call(local),
         }
     }

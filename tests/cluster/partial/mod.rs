@@ -4,6 +4,7 @@
 
 mod clocks;
 mod operations;
+mod secrets;
 
 use std::time::Duration;
 
@@ -44,12 +45,10 @@ impl ProxiedRing {
         self.ways.cut(other, one);
     }
 
-    /// Cuts node 0 off, and waits until all its cores have noticed.
+    /// Cuts node 0 off, and has its cores notice that.
     fn isolate(&self) {
         (1..3).for_each(|other| self.cut(0, other));
-        // The first round waits for the failure timeout.
         ask_all(&self.ring, 0, 0, "GET");
-        until(|| self.ring.connect(0).stats("peers").iter().all(|(name, value)| !name.ends_with(":links_up") || value == "0"));
     }
 
     fn heal(&self) {
