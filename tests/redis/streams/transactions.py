@@ -1,6 +1,7 @@
 """Commands of all groups between MULTI and EXEC, and those that would wait, which answer at once there."""
 
 import importlib
+import re
 
 from . import Command, Draw
 
@@ -25,11 +26,19 @@ def waiting(draw):
     )
 
 
+def without_wrong_range(command):
+    """Redis 7 ignores a wrong range of an absent key; we check it, as Redis 8 does. Here any key may be absent."""
+    start = {b"BITCOUNT": 2, b"BITPOS": 3}.get(command.words[0])
+    if start and not re.fullmatch(rb"(?i)((0|-?[1-9]\d{0,17})( |$)){0,2}(byte|bit)?", b" ".join(command.words[start:])):
+        del command.words[start:]
+    return command
+
+
 def one(draw):
     while True:
         command = waiting(draw) if draw.often(0.2) else importlib.import_module(f"streams.{draw.choice(GROUPS)}").command(draw)
         if command.how in PLAIN:
-            return command
+            return without_wrong_range(command)
 
 
 def command(draw: Draw):

@@ -25,7 +25,7 @@ fn check(setup: Setup) {
     let setup_index = ALL.iter().position(|other| *other == setup).unwrap();
     for (group_index, group) in groups().into_iter().enumerate() {
         // Like Redis 8 and unlike 7, we check the options of `BITCOUNT` on an absent key.
-        let redis = if ["newer", "bits", "transactions"].contains(&group.as_str()) { &redis_8 } else { &redis_7 };
+        let redis = if group == "newer" || group == "bits" { &redis_8 } else { &redis_7 };
         let cases = cases(&setup, &group);
         // The share is one stream of every third group. A stream of `counts` alone would take seconds.
         let is_shared = (setup_index + group_index).is_multiple_of(3) && group != "counts";
