@@ -254,7 +254,8 @@ fn request<'a>(session: &mut Session, between: Between, input: &'a [u8], head_by
     let request = match Request::read(session.options, &input[..head_bytes]) {
         Ok(request) => request.of_session(session.leaving),
         Err(refusal) => {
-            if refusal.0 == Status::Misdirected {
+            // A session that only previews its first request has not been told the time, which the throttle needs.
+            if refusal.0 == Status::Misdirected && session.second != 0 {
                 head::host_of(&input[..head_bytes]).inspect(|host| host::log_refusal(host, session.second));
             }
             return refuse_of(session, refusal, input, head_bytes);
