@@ -26,7 +26,7 @@ pub(in crate::node) use super::takeover::{has_failed, standby};
 use super::{StartError, start_thread};
 use crate::node::options::tls::TlsOptions;
 use crate::node::options::{Config, Options};
-use crate::runtime::io::listener::Listener;
+use crate::runtime::io::listener::{Listener, Reservation};
 use crate::runtime::shared::Shared;
 use crate::runtime::tls::{Mode, Rule};
 use crate::sync::lock;
@@ -37,6 +37,8 @@ pub(in crate::node) struct Sockets {
     inherited: Mutex<Vec<(u16, OwnedFd)>>,
     /// The sockets of `--probe_port`, until the admin thread takes them.
     probes: Mutex<Vec<TcpListener>>,
+    /// The ports that the system has chosen, until the first core listens. Another node could get the same ones, and share their clients.
+    reservations: Mutex<Vec<Reservation>>,
     /// With `--takeover`, a second descriptor of each listener.
     copies: Mutex<Vec<OwnedFd>>,
     offer: Option<Arc<Offer>>,
@@ -63,13 +65,21 @@ impl Sockets {
         if let Some(path) = &config.options.unix_socket {
             check_path(path).map_err(|error| Endpoint::Unix(path).failure(&error))?;
         }
-        let (Claimed { inherited, probes }, offer) = match config.disk.takeover.clone() {
+        let (Claimed { inherited, probes, reservations }, offer) = match config.disk.takeover.clone() {
             Some(path) => inherit(config, &path).map(|(claimed, offer)| (claimed, Some(Arc::new(offer))))?,
             None => (claim_ports(config, Vec::new())?, None),
         };
         let copies = copies_of(probes.iter().filter(|_| offer.is_some()))?;
         let ports = ExtraPorts::of(config);
-        Ok(Arc::new(Self { inherited: inherited.into(), probes: probes.into(), copies: copies.into(), offer, ports }))
+        let reservations = reservations.into();
+        Ok(Arc::new(Self {
+            inherited: inherited.into(),
+            probes: probes.into(),
+            reservations,
+            copies: copies.into(),
+            offer,
+            ports,
+        }))
     }
 
     /// The sockets of `--probe_port`, which listen already.
@@ -90,6 +100,7 @@ impl Sockets {
                 listeners.push(endpoint.listen(options)?);
             }
         }
+        lock(&self.reservations).clear();
         if self.offer.is_some() {
             lock(&self.copies).extend(copies_of(listeners.iter().map(|listener| &listener.fd))?);
         }
@@ -211,12 +222,13 @@ struct Claimed {
     /// The predecessor's sockets, each with the core that will accept from it.
     inherited: Vec<(u16, OwnedFd)>,
     probes: Vec<TcpListener>,
+    reservations: Vec<Reservation>,
 }
 
 /// Checks the ports of the cores and opens the probe port, as far as a predecessor's `sockets` do not listen there.
 fn claim_ports(config: &mut Config, mut sockets: Vec<OwnedFd>) -> Result<Claimed, StartError> {
     let ports = ExtraPorts::of(config);
-    resolve_ports(&mut config.options, ports, &sockets)?;
+    let reservations = resolve_ports(&mut config.options, ports, &sockets)?;
     let mut probes = Vec::new();
     for address in probe_addresses(config) {
         let count = probes.len();
@@ -227,7 +239,7 @@ fn claim_ports(config: &mut Config, mut sockets: Vec<OwnedFd>) -> Result<Claimed
             probes.push(listener.map_err(|error| cannot_listen(address, "--probe_port", &error))?.fd.into());
         }
     }
-    Ok(Claimed { inherited: distribute(&config.options, ports, sockets), probes })
+    Ok(Claimed { inherited: distribute(&config.options, ports, sockets), probes, reservations })
 }
 
 /// Replaces the node that listens on `path`, if there is one.
@@ -269,23 +281,31 @@ fn distribute(options: &Options, ports: ExtraPorts, sockets: Vec<OwnedFd>) -> Ve
     sockets.into_iter().filter_map(place).collect()
 }
 
-/// Checks every address that is not inherited.
-fn resolve_ports(options: &mut Options, ports: ExtraPorts, inherited: &[OwnedFd]) -> Result<(), StartError> {
+/// Checks every address that is not inherited, and reserves a port for each that has none.
+fn resolve_ports(options: &mut Options, ports: ExtraPorts, inherited: &[OwnedFd]) -> Result<Vec<Reservation>, StartError> {
     let probe = |address| match inherited.iter().any(|socket| Endpoint::Clients(address).is_bound_by(socket)) {
         true => Ok(address),
         false => {
             when_free(PORT_WAIT, || Listener::probe_tcp(address)).map_err(|error| cannot_listen(address, "--port", &error))
         }
     };
+    let mut reservations = Vec::new();
     for address in &mut options.addresses {
-        *address = probe(*address)?;
+        if address.port() == 0 {
+            let reservation = Listener::reserve_tcp(*address).map_err(|error| cannot_listen(*address, "--port", &error))?;
+            *address = reservation.address;
+            reservations.push(reservation);
+        } else {
+            probe(*address)?;
+        }
     }
     if options.port == 0 {
         options.port = options.addresses.first().map_or(0, SocketAddr::port);
     }
     let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
     let others = [options.redis_port, ports.tls, ports.sentinel].into_iter().flat_map(|port| addresses_with(options, port));
-    others.chain(shards).try_for_each(|address| probe(address).map(drop))
+    others.chain(shards).try_for_each(|address| probe(address).map(drop))?;
+    Ok(reservations)
 }
 
 /// Finds the usual mistakes in the path of a unix socket, without making the socket.
@@ -385,3 +405,22 @@ const PROBE_BACKLOG: i32 = 128;
 const PORT_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the process of a predecessor that has stopped: the kernel frees its memory before it closes its sockets.
 const EXIT_WAIT: Duration = Duration::from_secs(10);
+
+#[cfg(all(test, feature = "program"))]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Symptom: two nodes that started together on port 0 served each other's clients. Cause: the port was free again between its
+    /// choice and the first listener. Cure: it stays bound.
+    #[test]
+    fn nodes_that_start_together_get_different_ports() {
+        let config = Config::parse(["--ip=127.0.0.1", "--port=0"].map(String::from), 1).unwrap();
+        let mut configs = vec![config; 400];
+        let claimed: Vec<_> = configs.iter_mut().map(|config| Sockets::claim(config).unwrap()).collect();
+        let ports: BTreeSet<u16> = configs.iter().map(|config| config.options.port).collect();
+        assert_eq!(ports.len(), configs.len());
+        assert_eq!(claimed[0].of_core(&configs[0].options, 0).unwrap().len(), 1);
+    }
+}

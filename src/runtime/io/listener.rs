@@ -42,6 +42,12 @@ pub struct Listener {
     pub is_redis: bool,
 }
 
+/// A bound socket that does not listen. The kernel gives its port to nobody who asks for port 0, but listeners may bind it.
+pub(crate) struct Reservation {
+    pub address: SocketAddr,
+    _socket: Socket,
+}
+
 /// The decision about a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
@@ -95,13 +101,19 @@ impl Listener {
     /// # Errors
     /// When the address cannot be bound exclusively.
     pub fn probe_tcp(address: SocketAddr) -> io::Result<SocketAddr> {
+        Self::reserve_tcp(address).map(|reservation| reservation.address)
+    }
+
+    /// As `probe_tcp`, and keeps the probe bound.
+    pub(crate) fn reserve_tcp(address: SocketAddr) -> io::Result<Reservation> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
         socket.set_reuse_address(true)?;
         socket.bind(&SockAddr::from(address))?;
-        socket.local_addr()?.as_socket().ok_or_else(|| io::Error::other("not an IP address"))
+        let address = socket.local_addr()?.as_socket().ok_or_else(|| io::Error::other("not an IP address"))?;
+        Ok(Reservation { address, _socket: socket })
     }
 
     /// Listens on a unix socket; a stale file of that name is removed first.
