@@ -63,6 +63,8 @@ fn one_command_subscribes_up_to_the_limit_and_not_beyond() {
 fn a_subscriber_may_leave_20_mb_unread_but_not_50() {
     let server = Node::start(&["--cores", "1", "--memory_size", "200"]);
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
+    // The kernel would grow the buffer of a fast reader up to 32 MB, and the node counts those bytes as read.
+    socket2::SockRef::from(&subscriber.stream).set_recv_buffer_size(1 << 20).unwrap();
     let answer = subscribe(&mut subscriber, 0..1);
     subscriber.expect(answer);
     let [request, message] = ["PUBLISH", "message"].map(|word| array(&[word, "000000", &"m".repeat(200_000)]));
