@@ -97,7 +97,7 @@ pub(crate) enum Gate {
     Behind,
     /// The log is at its size limit. Writes are refused, except those that remove data: only they can free space.
     Full,
-    /// The same, because the disk has no space.
+    /// The disk has no space. Writes are refused as under `Full`.
     DiskFull,
     /// Writes are refused, although this core's log works.
     Closed,
