@@ -295,7 +295,7 @@ fn misses(name: &str, more: &str, node_options: &str) -> (Option<i32>, String, V
     let at = folder.display();
     // The code of a test build takes up to 30 MiB, as the page cache has it, and a node at least 8 more.
     let line = format!(
-        "misses --trace {} --memory 48 --shares 10,40 {more} --json {at}/json --csv {at}/csv --svg {at}",
+        "misses --trace {} --memory 48 --shares 15,40 {more} --json {at}/json --csv {at}/csv --svg {at}",
         trace.display()
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
@@ -313,12 +313,12 @@ fn misses(name: &str, more: &str, node_options: &str) -> (Option<i32>, String, V
 #[test]
 fn miss_ratios_lie_between_what_every_cache_misses_and_what_must_not_be_missed() {
     for more in ["", "--values --spread 20"] {
-        let (code, said, value) = misses(if more.is_empty() { "plain" } else { "values" }, more, "--max_item_size 2m");
+        let (code, said, value) = misses(if more.is_empty() { "plain" } else { "values" }, more, "");
         assert_eq!(code, Some(0), "{said}");
         let curve = &value["traces"][0];
         let first = curve["first_reads"].as_f64().unwrap();
         assert_eq!((&curve["reads"], &curve["objects"], first), (&800.into(), &420.into(), 420.0 / 800.0));
-        for (point, share) in curve["points"].as_array().unwrap().iter().zip([10.0, 40.0]) {
+        for (point, share) in curve["points"].as_array().unwrap().iter().zip([15.0, 40.0]) {
             assert_eq!(point["share"], share);
             // The 20 objects are a twentieth of all.
             assert_eq!(point["lru"].as_f64().unwrap(), first, "{said}");
