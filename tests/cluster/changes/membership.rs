@@ -374,8 +374,9 @@ fn who_joins_is_ready_when_it_is_whole() {
         heard.push(String::from_utf8_lossy(&bytes[..count]).trim_end().to_string());
     }
     let (status, _) = ring.operate(0, &["status"]);
-    let own = format!("{place}:{PORT}  normal ");
-    assert!(status.contains(&own), "{heard:?}\n{status}");
+    // The longer of the two addresses sets the width of the column.
+    let own = format!("{place}:{PORT}");
+    assert!(status.lines().any(|line| line.split_whitespace().take(2).eq([&own, "normal"])), "{heard:?}\n{status}");
     assert!(heard.iter().any(|word| word.starts_with("EXTEND_TIMEOUT_USEC=")), "{heard:?}");
     child.kill();
     std::fs::remove_dir_all(&folder).unwrap();
