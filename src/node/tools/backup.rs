@@ -29,7 +29,8 @@ pub fn check(arguments: impl Iterator<Item = String>) -> u8 {
 
 pub(super) fn command() -> Command {
     let detail = "DIR must be new or empty. The backup has every write that was acknowledged before the command began. To restore, start a \
-                  node with a copy of DIR as its --data_dir; a node with another name also needs --adopt.";
+                  node with a copy of DIR as its --data_dir; a node with another name also needs --adopt. For one \
+                  file with a whole ring, use `pbcache export FILE --for pbcache`.";
     usage::command(
         "backup",
         "pbcache backup DIR [--data_dir DIR]",

@@ -45,6 +45,8 @@ pub(super) struct Export {
     pub node: Endpoint,
     /// `--for`.
     pub family: Option<Family>,
+    /// `--for pbcache`: the file has Redis' forms, and client flags too.
+    pub is_backup: bool,
     /// `--replace`.
     pub replaces: bool,
     /// `--skip`.
@@ -85,12 +87,12 @@ pub(in crate::node::tools) fn import_command() -> Command {
 pub(in crate::node::tools) fn export_command() -> Command {
     let detail = "The file is not of one instant, so pause the writers first.";
     let summary = "Write the keys of a node or a ring into an RDB file that Redis and Valkey load.";
-    let family =
-        "The server that is to load the file. Hashes with expiring fields need this choice, and so may streams for Redis 7.0.";
+    let family = "The server that is to load the file. Hashes with expiring fields need this choice, and so may streams for Redis 7.0. \
+                  With pbcache it is a backup for `pbcache import`, and keeps client flags.";
     usage::command("export", "pbcache export FILE --node HOST:PORT [OPTIONS]", summary, detail)
         .arg(Arg::new("FILE").required(true).value_hint(ValueHint::FilePath))
         .arg(node_option())
-        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey", "redis-7.0"]))
+        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey", "redis-7.0", "pbcache"]))
         .arg(usage::switch("replace", "Replace FILE if it exists."))
         .arg(usage::switch("skip", "Leave out and count the data that cannot be carried, instead of stopping."))
         .args(NODE.options())
@@ -191,6 +193,7 @@ impl Export {
                 "redis-7.0" => Family::Redis70,
                 _ => Family::Redis,
             }),
+            is_backup: text(&given, "for") == Some("pbcache"),
             replaces: given.get_flag("replace"),
             may_skip: given.get_flag("skip"),
         })

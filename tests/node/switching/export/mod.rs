@@ -1,7 +1,8 @@
 //! The tools that read a running server key by key: `pbcache export`, `import memcached://` and `ring copy`.
 //!
-//! Lives here: rings, runs of the program, and data of all types. Not here: the tests (`files`, `memcached`, `rings`).
+//! Lives here: rings, runs of the program, and data of all types. Not here: the tests (`backups`, `files`, `memcached`, `rings`).
 
+mod backups;
 mod files;
 mod memcached;
 mod rings;

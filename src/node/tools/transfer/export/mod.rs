@@ -8,6 +8,7 @@
 //!
 //! Lives here: the order of the work, losses, the report. Not here: the command line (`arguments`).
 
+mod backup;
 pub(super) mod file;
 mod large;
 pub(super) mod layout;
@@ -55,6 +56,9 @@ pub(super) fn run(export: &Export) -> Result<(), String> {
 fn write(export: &Export, progress: &Progress) -> Result<String, String> {
     let mut source = Source::connect(&export.node)?;
     source.watch()?;
+    if export.is_backup && !export.may_skip {
+        backup::refuse_losers(&mut source)?;
+    }
     let mut writer = Writer {
         draft: Draft::create(&export.file, export.replaces)?,
         export,
@@ -70,7 +74,6 @@ fn write(export: &Export, progress: &Progress) -> Result<String, String> {
     let mut keys = keys.finish()?;
     progress.begin(&format!("writing {}", export.file.display()), Total::Keys(Some(keys.count)));
     while let Some(batch) = Batch::next(&mut keys)? {
-        writer.count_flags(&mut source, &batch)?;
         writer.write_batch(&mut source, &batch)?;
         source.tend()?;
         progress.advance(batch.names.len() as u64);
@@ -93,14 +96,13 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn count_flags(&mut self, source: &mut Source, batch: &Batch) -> Result<(), String> {
-        for (name, flags) in batch.names.iter().zip(source.client_flags(batch)?) {
-            let has_flags = flags.is_some_and(|flags| flags != 0);
-            if has_flags && !self.export.may_skip {
+    fn count_flags(&mut self, batch: &Batch, flags: &[Option<u64>]) -> Result<(), String> {
+        for (name, _) in batch.names.iter().zip(flags).filter(|(_, flags)| flags.is_some_and(|flags| flags != 0)) {
+            if !self.export.may_skip {
                 let key = key_name(batch.database.into(), name);
                 return Err(format!("{key} has client flags, which Redis lacks; add --skip to write such keys without them"));
             }
-            self.flagged_count += u64::from(has_flags);
+            self.flagged_count += 1;
         }
         Ok(())
     }
@@ -110,12 +112,21 @@ impl Writer<'_> {
             source.select(batch.database)?;
             self.draft.output.database(batch.database)?;
         }
-        let (names, side) = (batch.names.iter().map(Vec::as_slice).collect::<Vec<_>>(), &mut source.side);
-        let gone_count = values::read(&mut source.main, &names, |main, key| {
+        let (flags, mut items, mut others) = (source.client_flags(batch)?, Vec::new(), Vec::new());
+        for (name, flags) in batch.names.iter().zip(&flags) {
+            if self.export.is_backup && flags.is_some() { items.push(&name[..]) } else { others.push(&name[..]) }
+        }
+        if self.export.is_backup {
+            backup::write_items(source, &items, &mut self.draft.output, &mut self.counts)?;
+        } else {
+            self.count_flags(batch, &flags)?;
+        }
+        let side = &mut source.side;
+        let gone_count = values::read(&mut source.main, &others, |main, key| {
             let written = values::write(Links { main, side }, &key, self.export.family, &mut self.draft.output)?;
             self.count(written, || key_name(batch.database.into(), key.name))
         })?;
-        self.counts.read += names.len() as u64;
+        self.counts.read += batch.names.len() as u64;
         self.counts.expired += gone_count;
         Ok(())
     }
@@ -158,6 +169,9 @@ impl Writer<'_> {
             report += &format!("lost: {REDUCTION}, in {}\n", counted(self.reduced_count, "stream"));
         }
         report += &format!("{}: {size}, RDB version {}\n", self.export.file.display(), self.version as u8);
+        if self.export.is_backup {
+            return Ok(report + "restore it with `pbcache import`\n");
+        }
         report += &format!("it loads into {}\n", self.version.loaders());
         if let Some(last) = self.database.filter(|last| *last >= REDIS_DATABASES) {
             report += &format!("start that server with --databases {}\n", last + 1);

@@ -104,7 +104,12 @@ pub(super) fn copy(server: &mut Server, database: u64, names: &[Vec<u8>], sink: 
                     let mut version = [0; 2];
                     payload.section(end..payload.size()).read_exact(&mut version).map_err(spool::failure)?;
                     let mut body = BufReader::new(payload.section(0..end));
-                    rdb::read_payload(&mut body, u16::from_le_bytes(version), &Key { database, name, deadline_ms }, sink)?;
+                    rdb::read_payload(
+                        &mut body,
+                        u16::from_le_bytes(version),
+                        &Key { database, name, deadline_ms, client_flags: 0 },
+                        sink,
+                    )?;
                 }
                 _ => sink.counts().expired += 1,
             }

@@ -147,13 +147,19 @@ impl Client {
 
     /// Stores the item that `source` is sending, unless the key exists.
     pub fn add(&mut self, key: &Word, item: Item, source: &mut Self) -> Result<(), String> {
-        let (size, rest) = (format!(" {}", item.size), format!(" F{} T{} ME\r\n", item.client_flags, exptime_of(item.left_s)));
-        self.send(&[b"ms ", &key.text, size.as_bytes(), key.flag(), rest.as_bytes()])?;
+        self.begin_store(key, item, false)?;
         source.value(item, |piece| self.send(&[piece]))?;
         self.send(&[b"\r\n"])
     }
 
-    /// The reply to `add`.
+    /// Sends the head of an item, whose value and line end must follow.
+    pub fn begin_store(&mut self, key: &Word, item: Item, replaces: bool) -> Result<(), String> {
+        let mode = if replaces { 'S' } else { 'E' };
+        let rest = format!(" F{} T{} M{mode}\r\n", item.client_flags, exptime_of(item.left_s));
+        self.send(&[b"ms ", &key.text, format!(" {}", item.size).as_bytes(), key.flag(), rest.as_bytes()])
+    }
+
+    /// The reply to `add` or `begin_store`.
     pub fn added(&mut self, key: &Word) -> Result<Added, String> {
         let line = self.line()?;
         match line.split(' ').next() {
@@ -177,7 +183,7 @@ impl Client {
         Ok(String::from_utf8_lossy(self.connection.line()?).into())
     }
 
-    fn send(&mut self, parts: &[&[u8]]) -> Result<(), String> {
+    pub fn send(&mut self, parts: &[&[u8]]) -> Result<(), String> {
         parts.iter().try_for_each(|part| self.connection.write_all(part)).map_err(|error| self.connection.broken(&error))
     }
 

@@ -250,7 +250,7 @@ fn note(survey: &mut Survey, name: &[u8], item: Item) -> Result<(), String> {
     write_length(item.size as usize, &mut head);
     let deadline_ms = item.left_s.map(|left_s| unix_ms().saturating_add(left_s.saturating_mul(1000)));
     let mut payload = BufReader::with_capacity(256, head.chain(io::repeat(0)));
-    Ok(rdb::read_payload(&mut payload, 0, &rdb::Key { database: 0, name, deadline_ms }, survey)?)
+    Ok(rdb::read_payload(&mut payload, 0, &rdb::Key { database: 0, name, deadline_ms, client_flags: 0 }, survey)?)
 }
 
 enum Sink {

@@ -45,6 +45,8 @@ pub(super) struct Key<'a> {
     pub database: u64,
     pub name: &'a [u8],
     pub deadline_ms: Option<u64>,
+    /// Only a backup of pbcache has any but 0.
+    pub client_flags: u32,
 }
 
 /// The facts about a file that was read to its end.
@@ -56,8 +58,9 @@ pub(super) struct Summary {
 
 /// Reads one file. `name` stands for it in messages.
 pub(super) fn read(source: &mut dyn BufRead, name: &str, sink: &mut dyn Sink) -> Result<Summary, Stop> {
+    let input = Input::new(source);
     let mut file =
-        File { input: Input::new(source), version: 0, database: 0, stream_database: 0, key: Vec::new(), is_in_key: false };
+        File { input, version: 0, database: 0, stream_database: 0, client_flags: 0, key: Vec::new(), is_in_key: false };
     file.read(name, sink).map_err(|stop| match stop {
         Stop::Source(middle) => {
             let place = if file.is_in_key { format!(", in {}", key_name(file.database, &file.key)) } else { String::new() };
@@ -97,6 +100,8 @@ struct File<'s> {
     version: u16,
     database: u64,
     stream_database: u64,
+    /// Those of the next key.
+    client_flags: u32,
     key: Vec<u8>,
     is_in_key: bool,
 }
@@ -129,7 +134,8 @@ impl File<'_> {
                     is_named?;
                     self.is_in_key = true;
                     sink.counts().read += 1;
-                    give(&Key { database: self.database, name: &self.key, deadline_ms: deadline_ms.take() }, &mut value, sink)?;
+                    let (deadline_ms, client_flags) = (deadline_ms.take(), std::mem::take(&mut self.client_flags));
+                    give(&Key { database: self.database, name: &self.key, deadline_ms, client_flags }, &mut value, sink)?;
                     self.is_in_key = false;
                 }
             }
@@ -156,7 +162,13 @@ impl File<'_> {
                 self.read_name()?;
                 let is_about_log = matches!(&self.key[..], b"aof-base" | b"aof-preamble");
                 let is_about_stream = self.key == b"repl-stream-db";
+                let is_about_flags = self.key == CLIENT_FLAGS_NOTE;
                 self.read_name()?;
+                if is_about_flags {
+                    let flags = crate::call::parse_integer(&self.key).and_then(|flags| u32::try_from(flags).ok());
+                    let damage = || Stop::Source(format!("has damaged client flags before byte {}", self.input.offset()));
+                    self.client_flags = flags.ok_or_else(damage)?;
+                }
                 if is_about_stream {
                     self.stream_database = crate::call::parse_integer(&self.key).unwrap_or(0).max(0) as u64;
                 }
@@ -213,6 +225,8 @@ fn unknown(form: u8, version: u16) -> String {
 }
 
 pub(super) const VALKEY_VERSION_MIN: u16 = 80;
+/// The name of the note with the next key's client flags (`export::backup`).
+pub(super) const CLIENT_FLAGS_NOTE: &[u8] = b"pbcache-flags";
 const CHECKSUM_VERSION_MIN: u16 = 5;
 
 /// Bytes from here on begin a record without a key.
@@ -226,7 +240,7 @@ const OLD_FUNCTIONS: u8 = 246;
 const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
-const NOTE: u8 = 250;
+pub(super) const NOTE: u8 = 250;
 const SIZES: u8 = 251;
 const DEADLINE_MS: u8 = 252;
 const DEADLINE_S: u8 = 253;

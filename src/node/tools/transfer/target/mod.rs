@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   string             SET, streamed if it is long
+//!   .. with flags      `ms` of memcached's protocol                          `items`
 //!   short collection   RESTORE .. REPLACE, with the bytes of the file
 //!   long collection    in pieces under a temporary name, then RENAME        `pieces`
 //!   command of a log   as it is, with its deadlines held back               `replay`, `deadlines`
@@ -13,6 +14,7 @@
 
 mod deadlines;
 pub(super) mod following;
+mod items;
 mod pieces;
 mod pipeline;
 mod replay;
@@ -48,6 +50,7 @@ pub(super) struct Target {
     used: BTreeMap<u8, u64>,
     /// The database and the name of a collection that is half built.
     unfinished: Option<(u8, Vec<u8>)>,
+    items: Option<items::Items>,
     payload: Vec<u8>,
     writes_count: u64,
     guarded: Instant,
@@ -65,6 +68,7 @@ impl Target {
             map: import.databases.clone(),
             used: BTreeMap::new(),
             unfinished: None,
+            items: None,
             payload: Vec::new(),
             writes_count: 0,
             guarded: Instant::now(),
@@ -105,6 +109,7 @@ impl Target {
 
     /// Waits for all replies, releases the deadlines, and fails unless the whole ring is known to have evicted nothing.
     pub fn finish(&mut self, progress: &Progress) -> Result<(), Stop> {
+        items::close(self)?;
         self.release_deadlines(progress)?;
         self.members.verify(self.pipeline.idle(self.pipeline.selected())?)
     }
@@ -123,6 +128,7 @@ impl Target {
 
     /// Ends one source, so that the next one's FLUSHALL spares its databases.
     pub fn end_source(&mut self, progress: &Progress) -> Result<(), Stop> {
+        items::close(self)?;
         self.release_deadlines(progress)?;
         self.used.clear();
         self.needs_empty = false;
@@ -172,6 +178,7 @@ impl Target {
     fn guard(&mut self) -> Result<(), Stop> {
         self.writes_count += 1;
         if self.writes_count.is_multiple_of(1024) && self.guarded.elapsed() >= GUARD_PERIOD {
+            items::close(self)?;
             self.members.check_evictions(&Members::ask(self.pipeline.idle(self.pipeline.selected())?)?)?;
             self.guarded = Instant::now();
         }
@@ -265,7 +272,11 @@ impl Target {
         let place = Place { database, name: key.name, deadline_ms, purpose };
         let piece_bytes = PIECE_BYTES.min(self.members.facts.item_bytes_max / 4);
         if value.kind() == Kind::String {
-            value.walk(&mut |part| if let Part::Element(text) = part { self.set(&place, text) } else { Ok(()) })
+            value.walk(&mut |part| match part {
+                Part::Element(text) if key.client_flags != 0 => items::store(self, key, &place, text),
+                Part::Element(text) => self.set(&place, text),
+                _ => Ok(()),
+            })
         } else if !value.fits(piece_bytes)? {
             pieces::store(self, &place, value, piece_bytes as usize)
         } else if value.may_have_field_deadlines() {

@@ -19,7 +19,7 @@ use crate::node::tools::transfer::rdb::{Output, Text};
 use crate::resp::errors::{ErrorCode, ErrorKind};
 
 pub(in crate::node::tools::transfer) struct Pipeline {
-    endpoint: Endpoint,
+    pub(super) endpoint: Endpoint,
     connection: Connection,
     selected: u8,
     /// The databases that this connection has selected with success.

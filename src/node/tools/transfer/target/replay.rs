@@ -126,7 +126,7 @@ impl Replay {
         let is_absolute = (4..command.count()).any(|index| command.has(index, "absttl"));
         let deadline_ms =
             deadline(command, 2, if is_absolute { "pxat" } else { "px" }).filter(|_| command.number(2) != Some(0));
-        let key = Key { database: self.database, name: command.word(1), deadline_ms };
+        let key = Key { database: self.database, name: command.word(1), deadline_ms, client_flags: 0 };
         let (mut payload, mut version) = (command.open(3), [0; 2]);
         let body = std::io::copy(&mut payload.by_ref().take(command.length(3) - PAYLOAD_TAIL_BYTES), &mut std::io::sink());
         body.and_then(|_| payload.read_exact(&mut version)).map_err(spool::failure)?;
