@@ -12,7 +12,7 @@
 //! lowest bits whether this node gave it, and is remembered only when a copy of its key comes. A core that stood still was not split from
 //! anybody.
 //!
-//! Lives here: the verdict. Not here: times without a link (`absences`), a stand-in's writes (`runs`), deleted records (`records`), counts and names (`report`), the
+//! Lives here: the verdict. Not here: times without a link (`absences`), a stand-in's writes (`runs`), both after a restart (`restored`), deleted records (`records`), counts and names (`report`), the
 //! delete that may follow (`reload`), which version wins (`engine::replication`). With `--conflicts keep`, `replaced` holds a write until
 //! its verdict, `losers` queues a loser, `delivery` brings it to its coordinator, `store` writes it there, `held` counts it,
 //! `commands` serves its readers, and `upgrades` looks after nodes of older releases.
@@ -47,12 +47,14 @@ mod records;
 pub(super) mod reload;
 mod replaced;
 mod report;
+mod restored;
 mod runs;
 mod store;
 mod upgrades;
 
 pub(crate) use self::report::Conflict;
 pub use self::report::Conflicts;
+pub(super) use self::restored::on_restored;
 pub(super) use self::runs::on_runs_answer;
 pub(super) use self::upgrades::is_last_holder;
 

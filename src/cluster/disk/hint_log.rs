@@ -19,7 +19,7 @@ use super::log_entries::{Note, OwnState, PeerState};
 use crate::cluster::handoff::hints::{Subjects, Tail};
 use crate::cluster::mistakes::planted;
 use crate::cluster::view::{self, PeerId};
-use crate::cluster::{Turn, handoff};
+use crate::cluster::{Turn, conflicts, handoff};
 use crate::key::routing_hash;
 use crate::peer::agreement::Kept;
 use crate::version::Version;
@@ -187,6 +187,7 @@ pub(in crate::cluster) fn finish_restore(turn: &mut Turn<'_>, is_damaged: bool) 
             turn.cluster.hints.note_lost(node);
         }
     }
+    conflicts::on_restored(turn);
     handoff::on_restored(turn, loaded.own.values().any(|own| own.has_lost));
 }
 

@@ -66,6 +66,21 @@ fn every_type_is_shown_and_resolved_from_any_node() {
     until(|| ring.sum("conflicts_unresolved") == 0);
 }
 
+/// Symptom: one restart during a split dropped all losers, and counted none. Cause: the notes of the split were only in memory.
+#[test]
+fn losers_outlive_a_restart_during_the_split() {
+    for restarted in [&[0][..], &[1], &[0, 1]] {
+        let mut ring = CabledRing::start("");
+        ring.split_with_restarts(&for_each_key("SET k# a"), &for_each_key("SET k# b"), restarted);
+        ring.await_losers(KEYS_COUNT);
+        let mut client = ring.redis(0);
+        assert_eq!(client.ask("CONFLICT LIST"), for_each_key("k#").replace("; ", " "), "{restarted:?}");
+        for key in for_each_key("k#").split("; ") {
+            assert_eq!(siblings(&mut client, key), ["string nil b", "string nil a"], "{key} after {restarted:?}");
+        }
+    }
+}
+
 #[test]
 fn a_resolution_that_is_stale_or_wrong_changes_nothing() {
     let ring = CabledRing::start("");
@@ -125,13 +140,14 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
     let mut client = ring.redis(1);
     assert_eq!(client.ask("KEYS *; DBSIZE; GET k0}; CONFLICT LIST {R1"), format!("{listed}; {}; b; {{R1}}:k", 2 * KEYS_COUNT));
     assert!(!client.ask("INFO keyspace").contains("db126"));
-    let file = ring.nodes[0].site.root.join("dump.rdb");
-    let export = Command::new(node::program())
-        .arg("export")
-        .arg(file)
-        .args(["--node", &format!("127.0.0.1:{}", ring.port(0))])
-        .run_to_end();
-    let said = String::from_utf8([export.stdout, export.stderr].concat()).unwrap();
+    let export = |options: &[&str]| {
+        let mut command = Command::new(node::program());
+        command.arg("export").arg(ring.nodes[0].site.root.join("dump.rdb")).args(options);
+        let output = command.args(["--node", &format!("127.0.0.1:{}", ring.port(0))]).run_to_end();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(export(&["--for", "pbcache"]).contains("has losers of a conflict, which the file would lack"));
+    let said = export(&[]);
     assert!(said.contains(&format!("{} keys read", 10 * KEYS_COUNT + 16)), "{said}");
 
     ring.restart();

@@ -46,6 +46,11 @@ impl CabledRing {
     }
 
     fn spawn(&mut self, node: usize) {
+        self.nodes[node].cable.plug(([127, 0, 0, 1], self.port(node)).into());
+        self.spawn_unplugged(node);
+    }
+
+    fn spawn_unplugged(&mut self, node: usize) {
         let Member { site, cable, program, .. } = &self.nodes[node];
         // The kernel closes the sockets of a killed node some time after its end.
         until(|| is_free(([127, 0, 0, 1], site.port)));
@@ -57,7 +62,6 @@ impl CabledRing {
         command.args(["--join", &self.nodes[0].cable.address.to_string()].iter().filter(|_| node > 0));
         command.args(["--conflicts", "keep,9=count"].iter().filter(|_| program == node::program()));
         command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        cable.plug(([127, 0, 0, 1], site.port).into());
         self.nodes[node].server = Some(Node::spawn(command, site.port));
     }
 
@@ -117,6 +121,21 @@ impl CabledRing {
 
     /// Splits two nodes, sends the earlier commands to the first and the later ones to the second, and heals the split.
     pub fn split(&self, earlier: &str, later: &str) {
+        self.write_apart(earlier, later);
+        self.heal();
+    }
+
+    /// The same, but the nodes are killed and started again before the split heals.
+    pub fn split_with_restarts(&mut self, earlier: &str, later: &str, nodes: &[usize]) {
+        self.write_apart(earlier, later);
+        for &node in nodes {
+            self.nodes[node].server = None;
+            self.spawn_unplugged(node);
+        }
+        self.heal();
+    }
+
+    fn write_apart(&self, earlier: &str, later: &str) {
         self.nodes.iter().for_each(|member| member.cable.pull());
         for (node, commands) in [earlier, later].into_iter().enumerate() {
             let mut client = self.redis(node);
@@ -129,6 +148,9 @@ impl CabledRing {
                 assert!(!matches!(answer, support::redis::Value::Error(_)), "{:.60}: {answer:?}", command);
             }
         }
+    }
+
+    fn heal(&self) {
         self.nodes.iter().for_each(|member| member.cable.plug(([127, 0, 0, 1], member.site.port).into()));
         self.settle();
     }
