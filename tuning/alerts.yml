@@ -15,6 +15,11 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.node }} is unreachable from at least one node of its ring" }
+      - alert: PbcachePeerFault
+        expr: max by (node, cause) (pbcache_peer_fault) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.node }} runs, but its ring counts it as down; cause: {{ $labels.cause }}" }
       - alert: PbcacheDataUnavailable
         expr: max by (job) (pbcache_keys_ratio{replicas="none"}) > 0
         for: 1m

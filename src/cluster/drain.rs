@@ -26,6 +26,8 @@ pub enum Drain {
     Finishing,
     /// It coordinates nothing any more: what its own clients ask goes to other nodes.
     Finished,
+    /// It runs on, but its ring does not count it as a member (`outside`): it coordinates nothing, even if no other node is there.
+    Outside,
 }
 
 /// Whether this core coordinates nothing, and has no copies under way.

@@ -27,7 +27,7 @@ use crate::time::Monotonic;
 /// The failure reports that a core has received and given.
 #[derive(Default)]
 pub(super) struct FailureReports {
-    /// By link; only those of a core with kept keys.
+    /// By link; only those of a core with kept keys or a failed log.
     received: Vec<PeerReport>,
     /// For each node that we have reported as down, the time until which another node may act on that.
     reported_until: BTreeMap<PeerId, Monotonic>,
@@ -173,7 +173,7 @@ pub(super) fn symptom_of(turn: &Turn<'_>, link: LinkId, response: &Frame<'_>, se
 
 /// Records the reports in a `Done` or `Found`.
 pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'_>, purpose: &Purpose, sent_at: Monotonic) {
-    if !turn.engine.has_precious() {
+    if !turn.engine.has_precious() && !turn.engine.has_failed_log() {
         return;
     }
     let Cluster { view, links, failure_reports: FailureReports { received, .. }, .. } = &mut *turn.cluster;

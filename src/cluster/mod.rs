@@ -12,6 +12,7 @@
 //!                  handoff/        hints and transfers                conflicts/      keys that both sides of a split wrote
 //!                  flush           flush_all, in two rounds           drain           a planned stop
 //!                  mixed_versions  other releases or options          standstill      pauses of this core
+//!                  outside         a refused, replaced or removed node
 //!   features       txn/  blocking  near_cache/  upstream/  disk/  flash/
 //!   tests          mistakes        faults that the simulator injects
 //! ```
@@ -36,6 +37,7 @@ use self::handoff::hints::Hints;
 use self::leases::Leases;
 use self::links::{LinkId, Links};
 use self::mixed_versions::Mixed;
+use self::outside::Standing;
 use self::progress::Progress;
 use self::replication::anti_entropy::Repair;
 use self::replication::commit::{Uncommitted, Writes};
@@ -74,6 +76,7 @@ pub mod links;
 mod mistakes;
 mod mixed_versions;
 pub(crate) mod near_cache;
+mod outside;
 pub mod progress;
 mod replication;
 mod reply;
@@ -210,6 +213,7 @@ pub struct Cluster {
     swept_at: Monotonic,
     /// How far this core is with its end.
     drain: Drain,
+    standing: Standing,
 }
 
 /// Counts of a core since start, for `stats peers` and `stats handoff`.
@@ -301,6 +305,7 @@ impl Cluster {
             latest_time: Timestamp { unix_ms: 0 },
             swept_at: Monotonic::LONG_AGO,
             drain: Drain::No,
+            standing: Standing::default(),
             view,
             options,
         }

@@ -29,7 +29,7 @@ use super::state::requests::Moment;
 use super::txn::mset_sender;
 use super::upstream::loads;
 use super::view::{Owners, PeerId, View};
-use super::{Cluster, Mistake, blocking, flash, flush, heartbeat, mixed_versions, reply, standstill, view_change};
+use super::{Cluster, Mistake, blocking, flash, flush, heartbeat, mixed_versions, outside, reply, standstill, view_change};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
@@ -112,6 +112,17 @@ impl Turn<'_> {
     /// bytes.
     pub fn flush_ring(&mut self, origin: Origin, least: Version) {
         flush::begin(self, origin, least);
+    }
+
+    /// Either side has refused a handshake with a member.
+    pub(crate) fn handle_refusal(&mut self, node: PeerId, why: &str) {
+        self.cluster.links.handle_refusal(node, why, self.at);
+        outside::look(self);
+    }
+
+    /// The ring has removed this node. The view stays.
+    pub(crate) fn handle_removal(&mut self) {
+        outside::on_removed(self);
     }
 
     /// This node is about to end: this core takes no more commands of other nodes, and finishes what it coordinates.
@@ -349,7 +360,9 @@ impl Turn<'_> {
             self.pass_unheard_versions();
             self.on_coordinator_lost();
         }
-        self.cluster.links.note_trouble(node, self.cluster.links.probation_cause(link).unwrap_or(why));
+        self.cluster
+            .links
+            .note_trouble(node, self.cluster.links.probation_cause(link).map_or(why, |symptom| symptom.sentence()));
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
         invalidation::on_link_lost(self, node);
         blocking::on_link_lost(self, link);
@@ -460,6 +473,7 @@ impl Turn<'_> {
             return;
         }
         standstill::notice(self);
+        outside::look(self);
         conflicts::tick(self);
         self.cluster.hints.note_evicted(self.engine.evicted_count());
         let passed_ms = self.at - self.cluster.ticked_at;

@@ -26,6 +26,8 @@ mod tls;
 mod upstream_writes;
 mod users;
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -324,4 +326,12 @@ fn an_idle_ring_says_nothing() {
     let after = (0..3).map(|node| sent(&mut ring.connect(node))).sum::<u64>();
     assert_eq!(after, before, "requests between nodes while nobody asks for anything");
     assert_eq!(client.get("k1"), Some(value_of("k1")), "and it wakes up again");
+}
+
+/// The status line and the body of an answer of the admin listener.
+fn admin_get(port: u16, path: &str) -> String {
+    let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), String::new());
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
+    stream.read_to_string(&mut answer).unwrap();
+    format!("{} {}", &answer[9..12], answer.split_once("\r\n\r\n").unwrap().1)
 }

@@ -418,7 +418,7 @@ pub(super) fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
     for node in view.cached_ranking(cache, bucket) {
         match drain {
             Drain::Finishing if node == view.me => return Direction::Later,
-            Drain::Finished if node == view.me => continue,
+            Drain::Finished | Drain::Outside if node == view.me => continue,
             _ => {}
         }
         if node == view.me {
@@ -432,7 +432,7 @@ pub(super) fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
             Reach::Away => waits_until = waits_until.max(leases.granted_until(node)),
         }
     }
-    if pins::is_outside(turn, hash) {
+    if pins::is_outside(turn, hash) || turn.cluster.drain == Drain::Outside {
         return Direction::Nobody;
     }
     // A proxy node waits until a node that serves keys is back.

@@ -187,6 +187,8 @@ pub(in crate::cluster) fn finish_restore(turn: &mut Turn<'_>, is_damaged: bool) 
             turn.cluster.hints.note_lost(node);
         }
     }
+    // If all clocks were set back, the ring's versions are still as far ahead as those on this disk.
+    turn.cluster.latest_time = turn.cluster.latest_time.max(turn.engine.clock().given_at());
     conflicts::on_restored(turn);
     handoff::on_restored(turn, loaded.own.values().any(|own| own.has_lost));
 }

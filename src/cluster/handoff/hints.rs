@@ -522,6 +522,11 @@ impl Backlog {
         self.dirty_count > self.gained_count
     }
 
+    /// Whether a partition is dirty for a write, rather than for a refill or a change of the ring. O(partitions).
+    pub(crate) fn has_dirty_writes(&self) -> bool {
+        self.dirty.iter().any(|&mark| mark > ALL.next())
+    }
+
     /// Dirty partitions.
     pub fn dirty_count(&self) -> u32 {
         self.dirty_count

@@ -71,6 +71,8 @@ pub(super) struct Handoffs {
     settled: Version,
     /// This core has loaded items of a former life.
     is_restored: bool,
+    /// The ring has removed this node, which keeps its last view.
+    is_removed: bool,
     /// This core's clock when the owners last changed.
     inherited_through: Version,
     /// Items that may not be evicted may be here.
@@ -92,6 +94,7 @@ impl Handoffs {
             viewed: Timestamp { unix_ms: 0 },
             settled: Version::NONE,
             is_restored: false,
+            is_removed: false,
             inherited_through: Version::NONE,
             has_precious: false,
             awaits_absent: true,
@@ -386,7 +389,7 @@ fn on_kept(turn: &mut Turn<'_>, node: PeerId, kept: Kept, had_log: bool) {
 }
 
 fn add_tail(turn: &mut Turn<'_>, node: PeerId, tail: Tail) {
-    if !turn.cluster.view.owns_nothing() {
+    if !turn.cluster.view.owns_nothing() && !turn.cluster.handoffs.is_removed {
         turn.cluster.hints.add_tail(node, tail);
     }
     break_off(turn, node);
@@ -403,6 +406,17 @@ pub(super) fn on_restored(turn: &mut Turn<'_>, has_lost: bool) {
     handoffs.purges.on_view(view.owns_nothing() && turn.engine.statistics().items_count > 0);
     if has_lost {
         handoffs.purges.note_lost();
+    }
+}
+
+/// The ring has removed this node. Its tails may hold keys that the others have deleted and forgotten since.
+pub(super) fn on_removed(turn: &mut Turn<'_>) {
+    turn.cluster.handoffs.is_removed = true;
+    for &node in turn.cluster.links.everyone().iter() {
+        if turn.cluster.hints.target(node).tail() != Tail::NONE {
+            turn.cluster.hints.end_tail(node);
+            break_off(turn, node);
+        }
     }
 }
 

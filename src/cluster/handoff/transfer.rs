@@ -194,9 +194,12 @@ fn announce_outdated(turn: &mut Turn<'_>, node: PeerId) -> u32 {
 /// Whether a node lacks only what a change of the ring gives to it, and has not heard of that change. It would take its sender for one that does
 /// not know who else owns what it brings, and bring all of that to them.
 fn waits_for_view(turn: &mut Turn<'_>, node: PeerId) -> bool {
-    let Cluster { hints, progress, links, view, .. } = &*turn.cluster;
+    let Cluster { hints, progress, links, view, handoffs, .. } = &*turn.cluster;
+    // A node that starts from its disk may have been removed meanwhile, and must hear of that before it refills another one.
+    let is_urgent =
+        || hints.target(node).lacks_partitions() && (!handoffs.is_restored || hints.target(node).has_dirty_writes());
     // The others may not know this node, and report nothing to it.
-    let waits = !view.owns_nothing() && !hints.target(node).lacks_partitions() && !progress.has_node_settled(links, node);
+    let waits = !view.owns_nothing() && !progress.has_node_settled(links, node) && !is_urgent();
     if waits {
         // It is asked while something waits for it.
         turn.cluster.active_now(turn.at);
@@ -342,6 +345,7 @@ fn walk_on(
     let (buckets, at) = (turn.buckets(), turn.at);
     let hot_max = turn.cluster.options.handoff_bytes_max / HOT_PART / size_of::<u64>();
     let (cluster, precious) = (&mut *turn.cluster, turn.engine.precious());
+    let (is_removed, settled) = (cluster.handoffs.is_removed, cluster.handoffs.settled);
     let is_over = turn.engine.walk_used(&mut walk, turn.now, WALK_BUDGET, &mut |replica, used| {
         let (hash, bucket) = (replica.key.hash, bucket_of(replica.key.hash, buckets));
         let partition = partition_of(bucket, buckets);
@@ -349,7 +353,10 @@ fn walk_on(
         let mark = transfer.mark(partition).filter(|&mark| !used.was_visited || mark != GAINED);
         let is_dirty = mark.is_some_and(|mark| is_from_here(cluster, node, (hash, bucket), mark));
         let is_sent = is_dirty || (transfer.tail.contains(replica.version) && cluster.view.keeps(node, bucket));
-        if !is_sent {
+        // A removed node brings only its writes: the owners may have deleted older items since. But they purge those below a fence.
+        let is_write =
+            || mark.is_some_and(|mark| mark > ALL && (replica.version > settled || transfer.fences.contains_key(&partition)));
+        if !is_sent || (is_removed && !is_write()) {
             return;
         }
         let exempt = is_dirty || replica.version > transfer.tail.lost_above;

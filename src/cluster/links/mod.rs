@@ -51,7 +51,7 @@ pub(super) use self::capacity::{Capacity, Fit};
 pub use self::link::Link;
 use self::link::{Activity, Sign};
 use self::probation::Health;
-pub(super) use self::probation::Symptom;
+pub(crate) use self::probation::Symptom;
 pub(super) use self::send_buffer::SendBuffer;
 pub use self::state::{LinkState, Reach};
 pub(super) use self::transfer::transfer_ms;
@@ -723,7 +723,7 @@ impl Links {
         }
         (known.incarnation, known.view, known.cores) = (identity.incarnation, identity.view, Some(identity.cores));
         self.ensure(node, identity.cores);
-        let cause = self.of_node(node).iter().find_map(|&link| self.probation_cause(link));
+        let cause = self.of_node(node).iter().find_map(|&link| self.probation_cause(link)).map(Symptom::sentence);
         self.note_trouble(node, cause.unwrap_or_default());
         match (lost_memory, recut) {
             (true, _) => Known::Restarted,

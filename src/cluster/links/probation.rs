@@ -18,7 +18,7 @@ use crate::time::Monotonic;
 
 /// The reason why the response to a heartbeat is bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Symptom {
+pub(crate) enum Symptom {
     Late,
     LogFailed,
 }
@@ -40,8 +40,16 @@ struct Probation {
 }
 
 impl Symptom {
+    /// The cause, as the label of a metric.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Late => "slow",
+            Self::LogFailed => "disk",
+        }
+    }
+
     /// The cause, for the log and `ring status`.
-    pub(in crate::cluster) fn sentence(self) -> &'static str {
+    pub(crate) fn sentence(self) -> &'static str {
         match self {
             Self::Late => "it answers too slowly; check its network, CPUs and disk",
             Self::LogFailed => "its log cannot be written; check its disk",
@@ -103,8 +111,8 @@ impl Links {
     }
 
     /// The reason why a link is on probation, if it is.
-    pub(crate) fn probation_cause(&self, link: LinkId) -> Option<&'static str> {
-        self.activity(link).health.probation.map(|probation| probation.symptom.sentence())
+    pub(crate) fn probation_cause(&self, link: LinkId) -> Option<Symptom> {
+        self.activity(link).health.probation.map(|probation| probation.symptom)
     }
 
     /// Handles the handshake of a link. Returns whether it is on probation, and so begins a trial. A restart ends a probation.

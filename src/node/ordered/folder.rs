@@ -54,7 +54,9 @@ impl Folder {
 /// Refuses a start without ordered databases on a folder that has them: their keys would seem to be gone.
 pub(in crate::node) fn check_unwanted(data_dir: &Path) -> Result<(), String> {
     let path = data_dir.join(ORDERED_FOLDER);
-    if path.join(voter::FILE_NAME).exists() {
+    // A start that the ring has refused leaves a log without saves, and its options must be easy to take back.
+    let is_unused = || matches!(read(data_dir), Ok(Some((_, saved))) if saved.saves_count() == 0);
+    if path.join(voter::FILE_NAME).exists() && !is_unused() {
         return Err(format!("{} holds ordered databases; give the same --database N=ordered, or remove it.", path.display()));
     }
     // The operator has given them up. A folder that cannot be written to is refused later.

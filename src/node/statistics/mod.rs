@@ -139,6 +139,9 @@ impl Facts {
         if self.shared.leaving.load(Ordering::Acquire) {
             reasons.push("the node is about to end".into());
         }
+        if self.published.is_removed.load(Ordering::Relaxed) {
+            reasons.push("the ring has removed the node, which delivers its last writes".into());
+        }
         if self.shared.services.may_have_other_ring() {
             reasons.push("the node has just started alone, and may belong to a ring that runs already".into());
         }

@@ -23,7 +23,7 @@ use super::Flow;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::call::Fault;
-use crate::cluster::links::LinkId;
+use crate::cluster::links::{LinkId, Symptom};
 use crate::cluster::view::PeerId;
 use crate::cluster::{EncodedReply, PeerRequest, ReplySink, Turn};
 use crate::command::Value;
@@ -39,6 +39,7 @@ use crate::routing::ShardId;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::ReadsForPeers;
 use crate::runtime::os::sys;
+use crate::runtime::shared::outages::LinkError;
 use crate::runtime::shared::requests::MembersRequest;
 use crate::runtime::tls::nodes::Upgrade;
 use crate::runtime::tls::records::Records;
@@ -459,14 +460,20 @@ impl Peer {
         if let Side::Outbound(link) | Side::Calling(link) = self.side
             && let Some(member) = member_at(context, link)
         {
-            context.mesh.shared.services.outages.handle_link_error(member, why);
+            context
+                .mesh
+                .shared
+                .services
+                .outages
+                .handle_link_error(member, LinkError { cause: "refused", sentence: why.into() });
         }
         match (std::mem::replace(&mut self.side, Side::Ended), context.turn()) {
             (Side::Outbound(link), Some(mut turn)) => turn.handle_link_down(link, why),
             (Side::Calling(link), Some(mut turn)) => {
-                turn.handle_link_down(link, why);
+                // First, because the requests that wait for this link go on at its loss.
                 let node = turn.cluster.links.link(link).node;
                 note_refusal(&mut turn, node, why);
+                turn.handle_link_down(link, why);
             }
             (Side::Called { is_known: true }, Some(mut turn)) => {
                 let node = self.stream.unproven_caller().and_then(|id| turn.cluster.view.peer_with_id(id));
@@ -547,7 +554,7 @@ fn note_refusal(turn: &mut Turn<'_>, node: PeerId, why: &str) {
     if node != view.me && view.has(node) {
         let id = view.id_of(node).as_str();
         let why = if why.contains(id) { why.into() } else { format!("{id}: {why}") };
-        turn.cluster.links.handle_refusal(node, &why, turn.at);
+        turn.handle_refusal(node, &why);
     }
 }
 
@@ -587,12 +594,13 @@ pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ring
 
 /// Logs the outage of a member whose link the cluster has closed because that member is slow, or its log has failed.
 pub(in crate::runtime) fn log_probation(context: &Context, link: LinkId) {
-    if let Some((member, cause)) = member_at(context, link).zip(probation_cause(context, link)) {
-        context.mesh.shared.services.outages.handle_link_error(member, cause);
+    if let Some((member, symptom)) = member_at(context, link).zip(probation_cause(context, link)) {
+        let error = LinkError { cause: symptom.name(), sentence: symptom.sentence().into() };
+        context.mesh.shared.services.outages.handle_link_error(member, error);
     }
 }
 
-fn probation_cause(context: &Context, link: LinkId) -> Option<&'static str> {
+fn probation_cause(context: &Context, link: LinkId) -> Option<Symptom> {
     context.shard.cluster.as_ref()?.links.probation_cause(link)
 }
 

@@ -1,6 +1,6 @@
 //! The members that the log has called unreachable. Every core and gossip notice an outage on their own; the log tells it once.
 //!
-//! Lives here: these lines, and the last of them for the admin page. Not here: any decision. Routing follows each core's links
+//! Lives here: these lines, and their causes for the admin page and the metrics. Not here: any decision. Routing follows each core's links
 //! (`cluster::links`).
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,8 +37,16 @@ pub(crate) struct Transition {
 struct Outage {
     /// Only a new link ends such an outage: gossip also hears a member that refuses links.
     has_lost_link: bool,
-    /// The last error of the peer protocol that was logged.
-    error: Option<String>,
+    /// The last error that was logged.
+    error: Option<LinkError>,
+}
+
+/// The reason why a member that answers counts as down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LinkError {
+    /// One word, for the label of a metric: `slow`, `disk` or `refused`.
+    pub cause: &'static str,
+    pub sentence: String,
 }
 
 impl Outages {
@@ -49,13 +57,19 @@ impl Outages {
 
     /// A link has ended with an error of the peer protocol, such as a refused handshake. That needs an operator, so each new error is a
     /// warning, also during an outage.
-    pub fn handle_link_error(&self, member: &NodeId, why: &str) {
+    pub fn handle_link_error(&self, member: &NodeId, error: LinkError) {
         let mut outages = lock(&self.0);
         let outage = outages.outage_of(member);
         outage.has_lost_link = true;
-        if outage.error.replace(why.into()).is_none_or(|logged| logged != why) {
-            log::warn!("no link to {member}: {why}");
+        if outage.error.as_ref() != Some(&error) {
+            log::warn!("no link to {member}: {}", error.sentence);
+            outage.error = Some(error);
         }
+    }
+
+    /// The last error of a member's present outage.
+    pub fn error_of(&self, member: &NodeId) -> Option<LinkError> {
+        lock(&self.0).current.get(member)?.error.clone()
     }
 
     pub fn handle_link_up(&self, member: &NodeId) {

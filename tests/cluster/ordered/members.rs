@@ -2,8 +2,6 @@
 //!
 //! Lives here: these stories, and what operators see of them. Not here: faults by the thousand (`simulation`).
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -13,6 +11,7 @@ use support::ring::{self, PORT, Ring};
 use support::wait::until;
 
 use super::{ORDERED, call, connect, joined, keys_of_all_groups, reply};
+use crate::admin_get;
 use crate::redis::collections::request;
 
 const COPIES: [&str; 2] = ["--redundancy", "2"];
@@ -126,14 +125,6 @@ fn a_rolling_restart_goes_by_readiness() {
     settles_on(&ring, &[0, 1, 2]);
 }
 
-/// The status line and the body of an answer of the admin listener.
-fn get(port: u16, path: &str) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), String::new());
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    format!("{} {}", &answer[9..12], answer.split_once("\r\n\r\n").unwrap().1)
-}
-
 #[test]
 #[ignore = "slow"]
 fn an_operator_recovers_what_the_last_of_three_nodes_has() {
@@ -147,14 +138,17 @@ fn an_operator_recovers_what_the_last_of_three_nodes_has() {
     // The copies of the last node have all that was confirmed.
     let mut client = connect(&ring, last);
     keys_of_all_groups("mark").iter().for_each(|key| assert_eq!(call(&mut client, &["SET", key, "1"]), "OK"));
-    until(|| ring.connect(last).stat("ordered", "items") == "128" && get(admin, "/readyz") == "200 ok\n");
-    until(|| get(admin, "/metrics").contains("\npbcache_ordered_groups_settled 64\n"));
+    until(|| ring.connect(last).stat("ordered", "items") == "128" && admin_get(admin, "/readyz") == "200 ok\n");
+    until(|| admin_get(admin, "/metrics").contains("\npbcache_ordered_groups_settled 64\n"));
     until(|| call(&mut client, &["INFO", "ordered"]).contains("ordered_groups_serving:64\r\n"));
 
     [0, 1].into_iter().for_each(|node| ring.kill(node));
     refused(&ring, last, &["ordered", "recover"], "may only be slow or cut off");
-    until(|| get(admin, "/readyz").starts_with("503 this node finds no leader for 64 ordered groups"));
-    assert!(get(admin, "/api/v1/ordered").contains(r#""lost":64"#) && !get(admin, "/api/v1/node").contains("All is well"));
+    until(|| admin_get(admin, "/readyz").starts_with("503 this node finds no leader for 64 ordered groups"));
+    assert!(
+        admin_get(admin, "/api/v1/ordered").contains(r#""lost":64"#)
+            && !admin_get(admin, "/api/v1/node").contains("All is well")
+    );
     assert!(done(&ring, last, &["status"]).contains("ordered groups: 0 of 64 serve"));
     let plan = ring.json(last, &["ordered", "recover", "--plan"]);
     let is_own = |row: &&Value| row["node"] == *ring.id(last) && row["items"] == 2 && row["entry"].as_u64() > Some(2);

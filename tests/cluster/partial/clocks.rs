@@ -1,9 +1,10 @@
 //! Members whose system clocks jump, by `debugtime sSECONDS`.
 
+use support::redis_server::Folder;
 use support::ring::Ring;
 use support::wait::until;
 
-use super::{KEYS_COUNT, ask_all};
+use super::{KEYS_COUNT, ask_all, data_dir};
 
 const OPTIONS: [&str; 4] = ["--cores=1", "--redundancy=2", "--failure_timeout=2000", "--admin_port=0"];
 
@@ -37,7 +38,8 @@ fn one_wrong_clock_changes_nothing() {
 #[test]
 #[ignore = "slow"]
 fn a_step_of_all_clocks_is_followed_and_the_ring_stays_one() {
-    let ring = Ring::start(3, &OPTIONS);
+    let folder = Folder::new();
+    let mut ring = Ring::start(3, &[&OPTIONS[..], &["--durability=always", &data_dir(&folder)]].concat());
     for (minutes, value) in [(60, "ahead"), (0, "back")] {
         (0..3).for_each(|node| step(&ring, node, 60 * minutes));
         until(|| (0..3).all(|node| lead_minutes(&ring, node) == minutes));
@@ -45,4 +47,9 @@ fn a_step_of_all_clocks_is_followed_and_the_ring_stays_one() {
         assert_eq!(ask_all(&ring, 0, 0, &format!("SET {value}")), ["OK"; KEYS_COUNT]);
         (1..3).for_each(|node| assert_eq!(ask_all(&ring, node, 0, "GET"), [value; KEYS_COUNT]));
     }
+    ring.kill(0);
+    ring.restart(0);
+    (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(60), "yes"));
+    assert_eq!(ask_all(&ring, 1, 0, "SET later"), ["OK"; KEYS_COUNT]);
+    assert_eq!(ask_all(&ring, 0, 0, "GET"), ["later"; KEYS_COUNT]);
 }

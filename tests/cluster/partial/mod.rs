@@ -4,14 +4,19 @@
 
 mod clocks;
 mod operations;
+mod removal;
 mod secrets;
 
 use std::time::Duration;
 
+use support::ports::free_port;
 use support::redis::Redis;
+use support::redis_server::Folder;
 use support::ring::{PORT, Ring, command};
 use support::wait::until;
 use support::ways::Ways;
+
+use crate::admin_get;
 
 const KEYS_COUNT: usize = 40;
 
@@ -19,16 +24,25 @@ const KEYS_COUNT: usize = 40;
 struct ProxiedRing {
     ring: Ring,
     ways: Ways,
+    admin_ports: [u16; 3],
 }
 
 impl ProxiedRing {
     /// Every counter is 1, and is in database 0 too.
     fn start(options: &[&str]) -> Self {
-        let mut ring = Ring::unstarted(3);
+        Self::apart(options, Duration::ZERO)
+    }
+
+    /// The same with a delay in each direction of every link.
+    fn apart(options: &[&str], delay: Duration) -> Self {
+        let (mut ring, admin_ports) = (Ring::unstarted(3), [(); 3].map(|()| free_port()));
         let ways = Ways::new(&[0, 1, 2].map(|node| ring.address(node))).unwrap();
-        for node in 0..3 {
+        for (node, admin_port) in admin_ports.into_iter().enumerate() {
+            (0..3).for_each(|other| ways.slow(node, other, delay));
             let mut command = command(ring.ip(node), &[]);
-            command.args(["--cores=2", "--redundancy=2", "--database=1=keep", "--admin_port=0"]).args(options);
+            command
+                .args(["--cores=2", "--redundancy=2", "--database=1=keep", &format!("--admin_port={admin_port}")])
+                .args(options);
             command.args(["--node_id", &format!("n{node}")]).args((0..3).map(|other| {
                 let address = if other == node { ring.address(node) } else { ways.address(node, other) };
                 format!("--ringnode={address}/id=n{other}")
@@ -37,7 +51,7 @@ impl ProxiedRing {
         }
         (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(60), "yes"));
         (0..2).for_each(|database| assert_eq!(ask_all(&ring, 0, database, "INCR"), ["1"; KEYS_COUNT]));
-        Self { ring, ways }
+        Self { ring, ways, admin_ports }
     }
 
     fn cut(&self, one: usize, other: usize) {
@@ -66,6 +80,10 @@ fn ask_all(ring: &Ring, node: usize, database: u8, command: &str) -> Vec<String>
     (0..KEYS_COUNT).map(|_| client.answer()).collect()
 }
 
+fn data_dir(folder: &Folder) -> String {
+    format!("--data_dir={}/{{ip}}", folder.path().display())
+}
+
 fn is_refusal(reply: &str) -> bool {
     reply.starts_with("CLUSTERDOWN")
 }
@@ -88,9 +106,25 @@ fn a_slow_node_counts_as_down_until_it_is_quick_again() {
     until(|| ask_all(&nodes.ring, 1, 1, "SET 1") == ["OK"; KEYS_COUNT]);
     assert_eq!(ask_all(&nodes.ring, 2, 1, "GET"), ["1"; KEYS_COUNT]);
     assert!(!nodes.ring.node(1).log().contains("reachable again"));
+    let (admin, fault) = (nodes.admin_ports[1], r#"pbcache_peer_fault{node="n0",cause="slow"} 1"#);
+    assert!(admin_get(admin, "/metrics").contains(fault));
+    assert!(admin_get(admin, "/api/v1/safety").contains("n0 counts as down: it answers too slowly"));
+    until(|| nodes.ring.connect(1).stat("handoff wait 1", "waits_for").contains("it answers too slowly"));
     nodes.heal();
     assert_eq!(ask_all(&nodes.ring, 0, 1, "INCR"), ["2"; KEYS_COUNT]);
     assert!(nodes.ring.node(1).log().contains("member n0 is reachable again"));
+    assert!(!admin_get(admin, "/metrics").contains(fault));
+}
+
+#[test]
+#[ignore = "slow"]
+fn nodes_that_are_150_ms_apart_form_a_ring_over_tls() {
+    let folder = Folder::new();
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, "the secret of a ring on loopback").unwrap();
+    let options = ["--cluster_tls", &format!("--cluster_secret_file={}", secret.display())];
+    let nodes = ProxiedRing::apart(&options, Duration::from_millis(75));
+    assert_eq!(ask_all(&nodes.ring, 2, 1, "INCR"), ["2"; KEYS_COUNT]);
 }
 
 /// Symptom: a node that was cut off erased the majority's writes of kept keys, read such keys as absent, and WAIT counted a replica.

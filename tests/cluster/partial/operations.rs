@@ -8,13 +8,9 @@ use support::redis_server::Folder;
 use support::ring::{PORT, Ring, addresses, start};
 use support::wait::{until, within};
 
-use super::{KEYS_COUNT, ask_all};
+use super::{KEYS_COUNT, ask_all, data_dir, is_refusal};
 
 const OPTIONS: [&str; 4] = ["--cores=1", "--redundancy=2", "--failure_timeout=2000", "--database=1=keep"];
-
-fn data_dir(folder: &Folder) -> String {
-    format!("--data_dir={}/{{ip}}", folder.path().display())
-}
 
 /// Symptom: with one full disk, 29 % of the writes at healthy nodes failed until that node was killed.
 #[test]
@@ -32,6 +28,31 @@ fn the_keys_of_a_node_whose_log_has_failed_fail_over() {
     }
     assert_eq!(ask_all(&ring, 0, 1, "INCR"), ["2"; KEYS_COUNT]);
     assert_eq!(ask_all(&ring, 1, 1, "INCR"), ["3"; KEYS_COUNT]);
+    // Its own clients are served by the others.
+    until(|| ask_all(&ring, 2, 0, "SET 1") == ["OK"; KEYS_COUNT]);
+    assert_eq!(ask_all(&ring, 2, 1, "INCR"), ["4"; KEYS_COUNT]);
+    std::fs::remove_file(switches.join("fail")).unwrap();
+    ring.settle(&[0, 1, 2]);
+    assert_eq!(ask_all(&ring, 2, 1, "INCR"), ["5"; KEYS_COUNT]);
+}
+
+/// Symptom: a rolling update that added an ordered database was refused, and then the old options did not start either.
+#[test]
+fn an_ordered_database_that_the_ring_has_refused_can_be_taken_back() {
+    let folder = Folder::new();
+    let data_dir = data_dir(&folder);
+    let options = [&OPTIONS[..], &["--durability=always", &data_dir]].concat();
+    let mut ring = Ring::joined(3, &options);
+    assert_eq!(ask_all(&ring, 2, 1, "INCR"), ["1"; KEYS_COUNT]);
+    ring.node(2).stop();
+    ring.options_of_all(&[&options[..], &["--database=2=ordered"]].concat());
+    ring.restart(2);
+    until(|| ask_all(&ring, 2, 0, "GET").iter().all(|reply| is_refusal(reply)));
+    ring.node(2).stop();
+    ring.options_of_all(&options);
+    ring.restart(2);
+    ring.settle(&[0, 1, 2]);
+    assert_eq!(ask_all(&ring, 2, 1, "INCR"), ["2"; KEYS_COUNT]);
 }
 
 /// Symptom: one node that came back with another option made all nodes unready, but passed the probe on the clients' port itself.
@@ -47,6 +68,26 @@ fn only_the_node_that_the_others_refuse_is_not_ready() {
     ring.restart(2);
     assert!(!within(Duration::from_secs(1), || probe(&ring, 2).contains(" 200 ")));
     assert_eq!([0, 1, 2].map(|node| is_ready(&ring, node)), [true, true, false]);
+}
+
+/// Symptom: a node that its ring had refused since its start gave its clients misses and stale values, and took writes that nobody saw.
+#[test]
+fn a_node_that_its_ring_has_never_accepted_serves_only_when_the_others_are_gone() {
+    let mut ring = Ring::start(3, &[&OPTIONS[1..], &["--cores=2"]].concat());
+    (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(60), "yes"));
+    ring.node(2).stop();
+    let list = format!("--ringnode={}", [0, 1, 2].map(|node| ring.id(node)).join(","));
+    ring.options_of_all(&[&OPTIONS[1..], &["--cores=2", &list, "--database=2=together"]].concat());
+    ring.restart(2);
+    until(|| ask_all(&ring, 2, 0, "GET").iter().all(|reply| is_refusal(reply)));
+    for command in ["SET 1", "GET", "INCR", "DEL", "GET"] {
+        let replies = ask_all(&ring, 2, 0, command);
+        assert!(replies.iter().all(|reply| is_refusal(reply)), "{command}: {replies:?}");
+    }
+    (0..KEYS_COUNT).for_each(|key| assert!(ring.connect(2).line(&format!("mg k{key} v\r\n")).starts_with("SERVER_ERROR")));
+    assert_eq!(ask_all(&ring, 0, 1, "INCR"), ["1"; KEYS_COUNT]);
+    (0..2).for_each(|node| ring.kill(node));
+    until(|| ask_all(&ring, 2, 0, "SET 1") == ["OK"; KEYS_COUNT]);
 }
 
 /// Symptom: two of five nodes were down for long. Both were removed, and with them a tenth of the kept keys.

@@ -12,7 +12,7 @@
 //! One actor, one event at a time. Whom it asks, it asks on threads of their own, one for each node.
 //!
 //! Lives here: the actor. Not here: the file (`folder`), the rules (`membership`), how a question travels (`control::rpc`), datagrams
-//! (`gossip`), answers (`questions`), the cores' view (`views`), nodes that are gone (`removal`), the log (`change_log`).
+//! (`gossip`), answers (`questions`), the cores' view (`views`), nodes that are gone (`removal`), this node's own removal (`rejoining`), the log (`change_log`).
 
 mod addresses;
 mod change_log;
@@ -20,6 +20,7 @@ mod folder;
 mod founder;
 mod fronts;
 mod questions;
+mod rejoining;
 mod removal;
 mod state;
 mod views;
@@ -150,6 +151,8 @@ pub struct Members {
     head_absence: Absence,
     /// When this node had left, if it has; `NEVER` once it has said so.
     left_at: Option<Monotonic>,
+    /// When this removed node last logged that it still delivers writes.
+    delivery_logged_at: Option<Monotonic>,
     /// It has written its `--left_file`.
     stays_out: bool,
     pub(crate) log: Vec<LogLine>,
@@ -190,6 +193,7 @@ impl Members {
             away_since: BTreeMap::new(),
             head_absence: Absence::default(),
             left_at: None,
+            delivery_logged_at: None,
             stays_out: false,
             log: Vec::new(),
             questions,
@@ -420,25 +424,30 @@ impl Members {
         if source == Source::Here {
             self.note_leave();
         }
+        let own = self.begin.table.get(self.begin.me.as_str());
+        let (state, is_ordered) = (own.map(|own| own.state), own.is_some_and(Record::is_removed_by_order));
+        if state == Some(State::Removed) && !is_ordered {
+            self.renew_places();
+            rejoining::withdraw(self);
+            return rejoining::look(self, self.cores.shared.clock.at());
+        }
         self.save();
         self.renew_places();
-        views::publish(self);
+        // Without replicas, the items here are the only ones.
+        if state == Some(State::Removed) && self.begin.table.ring().redundancy > 1 {
+            rejoining::withdraw(self);
+        } else {
+            views::publish(self);
+        }
         self.spread(before, source);
-        let Some(own) = self.begin.table.get(self.begin.me.as_str()) else { return };
-        match own.state {
-            State::Removed if !own.is_removed_by_order() => {
-                self.begin_anew(&self.begin.table, "the others have removed this node while it could not be reached");
+        if state.is_some_and(State::is_terminal) && self.left_at.is_none() {
+            if state == Some(State::Removed) {
+                let seed = self.others().next().map_or("HOST:PORT", |record| record.address.as_str());
+                log::warn!(
+                    "an operator has removed this node from the ring, and it ends; start it again with --join {seed}, and it joins empty"
+                );
             }
-            State::Left | State::Removed if self.left_at.is_none() => {
-                if own.state == State::Removed {
-                    let seed = self.others().next().map_or("HOST:PORT", |record| record.address.as_str());
-                    log::warn!(
-                        "an operator has removed this node from the ring, and it ends; start it again with --join {seed}, and it joins empty"
-                    );
-                }
-                self.left_at = Some(self.cores.shared.clock.at());
-            }
-            _ => {}
+            self.left_at = Some(self.cores.shared.clock.at());
         }
     }
 
@@ -570,6 +579,9 @@ impl Members {
                     self.renew_places();
                 }
             }
+        }
+        if self.published.is_removed.load(Ordering::Relaxed) {
+            return rejoining::look(self, at);
         }
         self.call_absent(at);
         self.look_for_obstacles(at);

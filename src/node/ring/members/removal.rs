@@ -23,7 +23,9 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
     }
     members.gone_looked_at = at;
     remove_fronts(members, &gossip, at);
-    if members.others().all(|record| record.is_front || gossip.gone_ms(&record.id).is_none()) {
+    // Only members judge conflicts, and the absent node may be writing on its side of a split.
+    let keeps_losers = members.cores.shared.services.conflicts.keeps_any();
+    if keeps_losers || members.others().all(|record| record.is_front || gossip.gone_ms(&record.id).is_none()) {
         return members.away_since.clear();
     }
     // Links that nobody needs do not find out by themselves.
@@ -32,8 +34,7 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
         turn.cluster.active_now(turn.at);
         turn.engine.has_precious() || turn.engine.has_writing_upstreams()
     });
-    let keeps_data = have_precious.contains(&true) || members.cores.shared.services.conflicts.keeps_any();
-    members.published.keeps_data.store(keeps_data, Ordering::Relaxed);
+    members.published.keeps_data.store(have_precious.contains(&true), Ordering::Relaxed);
     let Some(reports) = members.reports() else { return };
     let away = reports.others.iter().filter(|(_, report)| !report.is_there).map(|(id, _)| id.clone());
     let before = std::mem::take(&mut members.away_since);

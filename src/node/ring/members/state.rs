@@ -32,8 +32,10 @@ pub struct RingState {
     pub(super) removed_by: Mutex<Option<Vec<String>>>,
     /// `None` where the node can have no ring.
     refusals: Option<Arc<Refusals>>,
-    /// The node has kept keys, unsaved writes or losers of conflicts, as of the last look for members that are gone.
+    /// The node has kept keys or unsaved writes, as of the last look for members that are gone.
     pub(super) keeps_data: AtomicBool,
+    /// The ring has removed this node, which has yet to end.
+    pub(in crate::node) is_removed: AtomicBool,
     endings: Endings,
     health: Mutex<Health>,
     /// Each thread that obeys an order about the ordered groups holds one reference.

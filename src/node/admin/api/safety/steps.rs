@@ -34,8 +34,14 @@ pub(super) fn of(facts: &Facts, survey: &Survey) -> Vec<Step> {
     let (ring, owners_count) = (&survey.view.ring, survey.owners().count());
     let unreachable = survey.owners().filter(|member| member.is_unreachable());
     let mut steps: Vec<Step> = unreachable.map(|member| of_unreachable(facts, survey, member)).collect();
-    let reachable = survey.members.iter().filter(|member| !member.is_unreachable());
-    steps.extend(reachable.filter_map(|member| Some(Step::of_member(member, of_reachable(survey, member)?))));
+    for member in &survey.members {
+        let text = match facts.shared.services.outages.error_of(&member.node.entry.id) {
+            Some(error) => Some(format!("{} counts as down: {}.", member.id(), error.sentence.trim_end_matches('.'))),
+            None if member.is_unreachable() => None,
+            None => of_reachable(survey, member),
+        };
+        steps.extend(text.map(|text| Step::of_member(member, text)));
+    }
     steps.extend(too_few_nodes(owners_count, ring.redundancy()));
     if survey.view.target.is_some() {
         steps.push(Step::of_ring(
@@ -85,6 +91,7 @@ fn removal_in_s(facts: &Facts, survey: &Survey, member: &Member) -> Result<u64, 
     let obstacles = [
         (!facts.published.has_table(), "its members are a fixed list"),
         (after_s == 0, "--removal_after is 0"),
+        (facts.shared.services.conflicts.keeps_any(), "--conflicts keep waits for its writes"),
         (view.ring.redundancy() < 2, "its items have no other replica"),
         (survey.owners().count() < 3, "that needs three nodes"),
         (2 * reachable_count <= survey.owners().count(), "no majority of the nodes is reachable"),
