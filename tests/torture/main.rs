@@ -17,7 +17,7 @@
 //! Everything about an episode in which something was found is below `target/tmp/torture/SEED/`. An episode that breaks a law while the machine
 //! stalls is played again, below `SEED-2/` and `SEED-3/`; the files of every such play stay, and the end of the run lists them.
 //!
-//! Lives here: which episodes are played, and reports. Not here: one episode (`episode`), ordered databases (`ordered`), made-up faults by the thousand (`simulation`).
+//! Lives here: which episodes are played, and reports. Not here: one episode (`episode`), ordered databases (`ordered`), kept keys under partial failures (`partial`), made-up faults by the thousand (`simulation`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 mod clients;
@@ -26,6 +26,7 @@ mod history;
 mod judge;
 mod nodes;
 mod ordered;
+mod partial;
 mod plan;
 mod speech;
 mod watch;

@@ -18,6 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pbcache::call::Protocol;
+use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::{Mistake, Origin};
 use pbcache::protocol::{Options, Session, Step};
 use pbcache::routing::Ticket;
@@ -62,7 +63,9 @@ struct Run {
     has_scripts: bool,
     is_calm: bool,
     is_stopped: bool,
-    /// Two nodes may have answered for one key, and then nothing is promised.
+    /// The keys are those of a `keep` database, and the network may split.
+    is_kept: bool,
+    /// Two nodes may have answered for one cached key, and then the later write wins.
     was_parted: bool,
     /// The producer of each acknowledged element.
     pushed: BTreeMap<usize, usize>,
@@ -87,6 +90,7 @@ impl Run {
             has_scripts: false,
             is_calm: true,
             is_stopped: false,
+            is_kept: false,
             was_parted: false,
             pushed: BTreeMap::new(),
             popped: Vec::new(),
@@ -174,7 +178,17 @@ impl Run {
         let victim = self.world.random.below(self.world.nodes.len() as u64) as usize;
         let length_ms = 100 + self.world.random.below(2500);
         self.is_calm = false;
-        match self.world.random.below(4) {
+        match self.world.random.below(if self.is_kept { 8 } else { 4 }) {
+            kind @ 4.. => {
+                // One link, or all links of a node.
+                let others = (1..if kind == 4 { 2 } else { self.world.nodes.len() }).map(|step| victim + step);
+                for other in others.map(|other| other % self.world.nodes.len()).collect::<Vec<_>>() {
+                    (self.world.cut[victim][other], self.world.cut[other][victim]) = (true, true);
+                }
+                self.advance(length_ms);
+                self.world.cut.iter_mut().for_each(|row| row.fill(false));
+                self.advance(2000);
+            }
             0 => {
                 self.world.nodes[victim].paused_until = self.world.now + length_ms;
                 self.advance(length_ms);
@@ -182,7 +196,7 @@ impl Run {
             1 => (0..20).for_each(|_| {
                 self.world.break_link();
                 self.advance(40);
-                self.was_parted |= self.world.somebody_is_alone();
+                self.was_parted |= !self.is_kept && self.world.somebody_is_alone();
             }),
             _ => {
                 self.world.crash(victim);
@@ -274,6 +288,21 @@ fn play(mut run: Run, seed: u64) -> Vec<String> {
 #[ignore = "slow"]
 fn each_element_is_there_once_and_in_order_whoever_dies() {
     let runs = seeds::sample(400).into_iter().map(|seed| (seed, run(seed, (None, None))));
+    let failures: Vec<_> = runs.filter(|(_, broken)| !broken.is_empty()).collect();
+    assert!(failures.is_empty(), "SIMULATION_SEED and what it breaks: {failures:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_kept_queue_needs_no_excuse_when_nodes_are_cut_off() {
+    let run = |seed: u64, mistake| {
+        let mut run = Run { is_kept: true, has_scripts: seed.is_multiple_of(5), ..Run::new(seed, (mistake, None), Vec::new()) };
+        run.world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
+        play(run, seed)
+    };
+    let loses = |seed| run(seed, Some(Mistake::MinorityServes)).iter().any(|sentence| sentence.starts_with("never-lost"));
+    seeds::first_that_breaks("never-lost", 0, loses);
+    let runs = seeds::sample(200).into_iter().map(|seed| (seed, run(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, broken)| !broken.is_empty()).collect();
     assert!(failures.is_empty(), "SIMULATION_SEED and what it breaks: {failures:?}");
 }
