@@ -33,7 +33,7 @@ impl ProxiedRing {
         Self::apart(options, Duration::ZERO)
     }
 
-    /// The same with a delay in each direction of every link.
+    /// Starts such a ring with a delay in each direction of every link.
     fn apart(options: &[&str], delay: Duration) -> Self {
         let (mut ring, admin_ports) = (Ring::unstarted(3), [(); 3].map(|()| free_port()));
         let ways = Ways::new(&[0, 1, 2].map(|node| ring.address(node))).unwrap();

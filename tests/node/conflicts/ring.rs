@@ -125,7 +125,7 @@ impl CabledRing {
         self.heal();
     }
 
-    /// The same, but the nodes are killed and started again before the split heals.
+    /// Splits the nodes like `split`, and kills and restarts some of them before it heals.
     pub fn split_with_restarts(&mut self, earlier: &str, later: &str, nodes: &[usize]) {
         self.write_apart(earlier, later);
         for &node in nodes {
