@@ -165,9 +165,11 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
         let total = peer_total(snapshots, peer);
         let labels = || vec![("node", view.id_of(peer).as_str().to_string())];
         let is_away = total.links_up == 0 && total.links_away > 0;
-        if let Some(error) = facts.shared.services.outages.error_of(view.id_of(peer)) {
-            let help = "1 while this node counts as down although it has answered, by `cause`: slow, disk or refused";
-            families.put("pbcache_peer_fault", Gauge, help, [labels(), vec![("cause", error.cause.into())]].concat(), 1);
+        let fault = facts.shared.services.outages.error_of(view.id_of(peer)).map(|error| error.cause);
+        for cause in ["slow", "disk", "refused"] {
+            let help = "1 while this node counts as down for this cause, although it has answered";
+            let labels = [labels(), vec![("cause", cause.into())]].concat();
+            families.put("pbcache_peer_fault", Gauge, help, labels, u64::from(fault == Some(cause)));
         }
         let mut gauge = |name: &str, help: &str, value: Value| families.put(name, Gauge, help, labels(), value);
         gauge(
