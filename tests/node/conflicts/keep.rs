@@ -147,7 +147,8 @@ fn losers_are_no_keys_and_last_through_full_memory_a_restart_and_a_join_until_a_
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     assert!(export(&["--for", "pbcache"]).contains("has losers of a conflict, which the file would lack"));
-    let said = export(&[]);
+    assert!(export(&["--for", "pbcache", "--skip"]).contains("lost: the losers of conflicts of "));
+    let said = export(&["--replace"]);
     assert!(said.contains(&format!("{} keys read", 10 * KEYS_COUNT + 16)), "{said}");
 
     ring.restart();

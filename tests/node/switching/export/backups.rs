@@ -48,3 +48,22 @@ fn client_flags_keep_their_bytes_and_stay_in_their_database() {
     std::fs::write(&file, damaged).unwrap();
     Run::of(&import).expect(1, &["has damaged client flags"]);
 }
+
+#[test]
+fn an_item_with_flags_is_not_restored_into_another_database() {
+    let (old, new, folder) = (node("--database 2=ordered --ordered_prefix lock:"), node(""), Folder::new());
+    old.connect().ask("set lock:1 42 0 1\r\nv\r\n", "STORED\r\n");
+    let import = format!("import {} --node {}", back_up(&old, &folder), new.address());
+    Run::of(&import).expect(1, &["client flags need a name and a database"]);
+}
+
+/// Symptom: a backup by a user who may not list conflicts passed for complete.
+#[test]
+fn a_backup_that_cannot_list_the_conflicts_says_so() {
+    let (node, folder) = (node("--database 2=ordered"), Folder::new());
+    back_up(&node, &folder);
+    assert_eq!(client(&node).ask("ACL SETUSER default -conflict"), "OK");
+    let export = format!("export {}/other.rdb --for pbcache --node {}", folder.path().display(), node.address());
+    Run::of(&export).expect(1, &["the file may lack losers of conflicts", "NOPERM"]);
+    Run::of(&format!("{export} --skip")).expect(0, &["warning: the losers of conflicts were not counted"]);
+}

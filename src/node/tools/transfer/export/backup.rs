@@ -49,16 +49,34 @@ pub(super) fn write_items(
     Ok(())
 }
 
-/// Fails if a key has losers of a conflict, which no file holds.
-pub(super) fn refuse_losers(source: &mut Source) -> Result<(), String> {
-    for database in 0..source.layout.databases_count {
+/// Counts the keys with losers of a conflict, which no file holds. Without `may_skip`, fails if there may be any.
+pub(super) fn count_losers(source: &mut Source, may_skip: bool, counts: &mut Counts) -> Result<u64, String> {
+    let mut keys_count = 0;
+    for database in
+        (0..source.layout.databases_count).filter(|&database| !source.layout.is_ordered(database)).collect::<Vec<_>>()
+    {
         source.select(database)?;
         source.main.send(&[b"CONFLICT", b"LIST"]);
-        // An older release, an ordered database and a user without the right all answer with an error.
-        if matches!(source.main.header_or_error()?, Header::Array(1..)) {
-            let key = key_name(database.into(), &source.main.text()?);
-            return Err(format!("{key} has losers of a conflict, which the file would lack; resolve them, or add --skip"));
+        match source.main.header_or_error()? {
+            Header::Array(0) => {}
+            Header::Array(count) if may_skip => {
+                (0..count).try_for_each(|_| source.main.text().map(drop))?;
+                keys_count += count as u64;
+            }
+            Header::Array(_) => {
+                let key = key_name(database.into(), &source.main.text()?);
+                return Err(format!("{key} has losers of a conflict, which the file would lack; resolve them, or add --skip"));
+            }
+            // A release without the command keeps no losers.
+            Header::Error(why) if why.starts_with("ERR unknown command") => break,
+            Header::Error(why) if may_skip => counts.warn(&format!("the losers of conflicts were not counted: {why}")),
+            Header::Error(why) => {
+                return Err(format!(
+                    "the file may lack losers of conflicts, since CONFLICT LIST fails ({why}); allow it, or add --skip"
+                ));
+            }
+            other => return Err(format!("CONFLICT LIST answers {other:?}, which is no list")),
         }
     }
-    Ok(())
+    Ok(keys_count)
 }

@@ -33,6 +33,10 @@ impl Layout {
         })
     }
 
+    pub fn is_ordered(&self, database: u8) -> bool {
+        self.ordered.place_of(database, b"") == Some(database)
+    }
+
     pub fn database_of_memcached(&self, name: &[u8]) -> u8 {
         self.ordered.place_of(0, name).or_else(|| self.pinned.number_of(name)).unwrap_or(0)
     }

@@ -56,13 +56,13 @@ pub(super) fn run(export: &Export) -> Result<(), String> {
 fn write(export: &Export, progress: &Progress) -> Result<String, String> {
     let mut source = Source::connect(&export.node)?;
     source.watch()?;
-    if export.is_backup && !export.may_skip {
-        backup::refuse_losers(&mut source)?;
-    }
+    let mut counts = Counts::new(export.may_skip);
+    let conflicts_count = if export.is_backup { backup::count_losers(&mut source, export.may_skip, &mut counts)? } else { 0 };
     let mut writer = Writer {
         draft: Draft::create(&export.file, export.replaces)?,
         export,
-        counts: Counts::new(export.may_skip),
+        counts,
+        conflicts_count,
         flagged_count: 0,
         reduced_count: 0,
         version: Version::default(),
@@ -87,6 +87,8 @@ struct Writer<'a> {
     export: &'a Export,
     draft: Draft,
     counts: Counts,
+    /// Keys whose losers a backup lacks.
+    conflicts_count: u64,
     /// Keys that lose their client flags.
     flagged_count: u64,
     reduced_count: u64,
@@ -162,6 +164,9 @@ impl Writer<'_> {
         let mut report =
             format!("{} read: {stored} written, {expired} gone meanwhile, {skipped} skipped\n", counted(read, "key"));
         report += &self.counts.losses("skipped");
+        if self.conflicts_count > 0 {
+            report += &format!("lost: the losers of conflicts of {}\n", counted(self.conflicts_count, "key"));
+        }
         if self.flagged_count > 0 {
             report += &format!("lost: the client flags of {}\n", counted(self.flagged_count, "key"));
         }
