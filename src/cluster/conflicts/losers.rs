@@ -67,8 +67,17 @@ impl Losers {
     }
 }
 
+/// Two writes of a key that conflict.
+#[derive(Clone, Copy)]
+pub(super) struct Verdict {
+    pub ours: Written,
+    pub theirs: Written,
+    /// Our write has lost before, as in a split in three.
+    pub was_kept: bool,
+}
+
 /// Keeps the loser of a verdict between this core's write and that of `sender`.
-pub(super) fn on_verdict(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, ours: Written, theirs: Written) {
+pub(super) fn on_verdict(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, Verdict { ours, theirs, was_kept }: Verdict) {
     if ours.version > theirs.version {
         return keep_theirs(turn, sender, key, theirs);
     }
@@ -81,6 +90,8 @@ pub(super) fn on_verdict(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, our
         None if versions.contains(&here) => {
             (here, turn.engine.copy_of(key, turn.now).and_then(|here| losers::encode(&here, bytes_max)))
         }
+        // The better ranked of the other two nodes judges their writes.
+        None if was_kept => return,
         None if ours.is_deleted => (ours.version, Some(losers::encode_delete(ours.version))),
         // No copy has replaced this core's write, so the later version here has built on it, and has won.
         None if here > theirs.version && !replaced.has_gaps => return keep_theirs(turn, sender, key, theirs),

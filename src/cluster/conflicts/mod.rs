@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use self::absences::{Absence, Absences, Clocks};
 use self::held::Held;
-use self::losers::Losers;
+use self::losers::{Losers, Verdict};
 use self::own_writes::{OwnWrite, own_write, written};
 use self::replaced::Replaced;
 use self::runs::{Run, Runs};
@@ -296,7 +296,8 @@ fn judge(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, run: Run) {
     if splits.report.keeps(place) {
         // The lookup above may have found that the item's record is deleted.
         records::tick(turn);
-        losers::on_verdict(turn, sender, key, own.written, theirs);
+        let was_kept = remembered.is_some_and(|before| before.written == own.written && before.counted > own.written.version);
+        losers::on_verdict(turn, sender, key, Verdict { ours: own.written, theirs, was_kept });
     }
 }
 

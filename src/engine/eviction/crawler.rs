@@ -68,16 +68,18 @@ impl Engine {
         let end = self.index.count.min(first + count);
         let mut dead = std::mem::take(&mut self.crawl.dead);
         for line in first..end {
-            let mut earliest_s = self.counts.earliest_crawled_s;
+            let (mut earliest_s, mut survivors) = (self.counts.earliest_crawled_s, Vec::new());
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
                 if record.has_ended(now) || record.version() < self.fence || self.is_covered(record) {
                     dead.push(slot.location());
                 } else if !record.is_tombstone() {
                     earliest_s = earliest_s.min(expiry_max_of(record.expiry()));
+                    survivors.extend(self.outlived_delete(record));
                 }
             });
             self.counts.earliest_crawled_s = earliest_s;
+            survivors.into_iter().for_each(|item| self.list_covered(item));
             while let Some(location) = dead.pop() {
                 self.remove_dead(location, now.seconds());
             }

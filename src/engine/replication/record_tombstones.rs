@@ -54,7 +54,7 @@ pub(in crate::engine) struct Covers {
     mistake: Option<CoverMistake>,
 }
 
-/// An item that this node may have written, and that the delete of its record has removed.
+/// An item that this node may have written, and that the delete of its record has removed, or has left because the item is newer.
 pub(crate) struct Covered {
     pub key: Box<[u8]>,
     pub version: Version,
@@ -319,21 +319,37 @@ impl Engine {
             self.read_blocking(stub);
         }
         let item = self.log.record(found.location);
+        self.forgotten = self.forgotten.max(item.version());
         if is_listed {
             let deleted_at = Record::of_key(item.key()).map_or(Version::NONE, |record| self.covers.version_of(record));
             let bytes_max = self.covers.room_bytes.min(self.options.item_bytes_max as usize);
             let loser = (bytes_max > 0).then(|| losers::encode(&self.replica(item, Key::new(item.key())), bytes_max)).flatten();
             self.covers.room_bytes -= loser.as_ref().map_or(0, Vec::len);
-            match self.covers.covered.as_mut().filter(|covered| covered.len() < COVERED_MAX) {
-                Some(covered) => covered.push(Covered { key: item.key().into(), version: item.version(), deleted_at, loser }),
-                None => self.covers.missed_count += 1,
-            }
+            self.list_covered(Covered { key: item.key().into(), version: item.version(), deleted_at, loser });
         }
-        self.forgotten = self.forgotten.max(item.version());
         self.remove(found, hash);
     }
 
-    /// Takes the items that record deletes have removed since the last call, and the number of unlisted ones. With
+    /// The delete that a crawl is carrying out, if the cluster layer must check this live item of its record for a conflict.
+    #[inline]
+    pub(in crate::engine) fn outlived_delete(&self, item: item::Record<'_>) -> Option<Covered> {
+        if self.covers.covered.is_none() || self.covers.crawled.versions.is_empty() || !self.may_have_given(item.version()) {
+            return None;
+        }
+        let record = Record::of_key(item.key())?;
+        let deleted_at = *self.covers.crawled.versions.get(&*id_of(record))?;
+        let is_in_record = self.deleted_at(record, Key::new(item.key()).hash) == deleted_at;
+        is_in_record.then(|| Covered { key: item.key().into(), version: item.version(), deleted_at, loser: None })
+    }
+
+    pub(in crate::engine) fn list_covered(&mut self, item: Covered) {
+        match self.covers.covered.as_mut().filter(|covered| covered.len() < COVERED_MAX) {
+            Some(covered) => covered.push(item),
+            None => self.covers.missed_count += 1,
+        }
+    }
+
+    /// Takes the items that record deletes have removed or left since the last call, and the number of unlisted ones. With
     /// `goes_on`, further ones are listed, with up to `value_bytes_max` of their values.
     pub(crate) fn take_covered(&mut self, goes_on: bool, value_bytes_max: usize) -> (Vec<Covered>, u64) {
         self.covers.room_bytes = value_bytes_max;
