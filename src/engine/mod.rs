@@ -164,6 +164,8 @@ pub struct Engine {
     forgotten: Version,
     /// When the planned flush takes effect.
     planned: Option<Timestamp>,
+    /// See `Engine::follow_clock`.
+    clock_offset_ms: i64,
     /// The moment of the latest call.
     now: Timestamp,
     drain: Option<Drain>,
@@ -365,6 +367,7 @@ impl Engine {
             settling: Version::NONE,
             forgotten: Version::NONE,
             planned: None,
+            clock_offset_ms: 0,
             now: Timestamp::default(),
             drain: None,
             uses_more: 0,

@@ -85,6 +85,9 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
     config::guard(keeper.config(), &shared.services.refusals);
+    if !keeper.config().redis.conf.is_on() {
+        shared.clock.keep_lifetimes();
+    }
     let ordered = ordered::prepare(keeper.config(), plan.as_ref(), &shared)?;
     shared.services.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
     scripts.apply(&shared.services.scripts.runs);

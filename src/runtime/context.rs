@@ -101,6 +101,17 @@ impl Context {
     pub fn read_clocks(&mut self) {
         (self.now, self.ns) = self.mesh.shared.clock.read_ns();
         self.at = Monotonic::from_ms(self.ns / 1_000_000);
+        let offset_ms = self.mesh.shared.clock.offset_for_expiry_ms();
+        if !self.shard.engine.has_clock_offset(offset_ms) {
+            self.follow_clock(offset_ms);
+        }
+    }
+
+    #[cold]
+    fn follow_clock(&mut self, offset_ms: i64) {
+        // Another core may have noticed the step since this one read the time.
+        self.now = self.mesh.shared.clock.now();
+        self.shard.engine.follow_clock(offset_ms, self.now);
     }
 
     /// Reads the clock of deadlines anew.

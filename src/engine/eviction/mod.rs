@@ -33,11 +33,12 @@
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
 //! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
 //! databases and spills their values, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
-//! `examined` lists the outcomes for the replicas of a ring.
+//! `examined` lists the outcomes for the replicas of a ring, and `clock_steps` moves expiries when the system's clock jumps.
 //!
 //! Lives here: choosing victims, draining. Not here: whether memory is short (`reclaim`), the queues (`store::segment`).
 //! The policy is S3-FIFO (SOSP'23), applied to segments; grouping by TTL follows Segcache (NSDI'21).
 
+mod clock_steps;
 pub(super) mod crawler;
 pub(super) mod examined;
 pub(super) mod fields;

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! One reading of the system's clock gives both. A step of the wall clock shows within a second, and triggers no timeout.
-//! A member of a ring holds a step back, until it learns that most members have made it too (`node::ring::clock_steps`).
+//! A member of a ring holds a step back, until it learns that most members have made it too (`node::ring::clock_steps`). A standalone
+//! node follows it, and moves the expiry of memcached's items with it (`engine::eviction::clock_steps`).
 //!
 //! Builds with the feature `debugtime` can move, pause and resume the wall clock, so that tests of expiry need not wait.
 //! They can also fake a step of the system's clock, and shorten long timeouts.
@@ -35,6 +36,7 @@ pub struct Clock {
     /// The time at which the wall clock was paused, or `RUNNING`.
     paused_ms: AtomicI64,
     holds_steps: AtomicBool,
+    shows_offset: AtomicBool,
 }
 
 /// The step of the system's clock that a member holds back, in nanoseconds. Like that clock, it concerns the whole process.
@@ -66,6 +68,7 @@ impl Default for Clock {
             offset_ms: AtomicI64::new(0),
             paused_ms: AtomicI64::new(RUNNING),
             holds_steps: AtomicBool::new(false),
+            shows_offset: AtomicBool::new(false),
         };
         clock.compare();
         clock
@@ -148,6 +151,17 @@ impl Clock {
         }
         self.ahead_ns.store(system_ahead_ns.saturating_sub(held_ns), Ordering::Relaxed);
         self.compared_ms.store(ns / 1_000_000, Ordering::Relaxed);
+    }
+
+    /// From now on, memcached's items keep their remaining life over a step of the system's clock.
+    pub(crate) fn keep_lifetimes(&self) {
+        self.shows_offset.store(true, Ordering::Relaxed);
+    }
+
+    /// The wall clock's offset from `at`, in milliseconds, which changes with each step. It is 0 without `keep_lifetimes`.
+    #[inline]
+    pub(in crate::runtime) fn offset_for_expiry_ms(&self) -> i64 {
+        if self.shows_offset.load(Ordering::Relaxed) { self.ahead_ns.load(Ordering::Relaxed) / 1_000_000 } else { 0 }
     }
 
     /// From now on, a step of the system's clock above one second takes effect only by `follow_step`.

@@ -2,6 +2,8 @@
 //!
 //! Lives here: what an init script sees. Not here: options (`options`), the end of a node (`life`).
 
+#[cfg(feature = "debugtime")]
+mod clock;
 mod descriptors;
 mod life;
 mod log;
