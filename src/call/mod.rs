@@ -368,6 +368,12 @@ pub trait Keys {
         false
     }
 
+    /// Whether the other side of a network split may be writing a key. A later write here would replace its work.
+    #[doc(hidden)]
+    fn may_conflict(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// What a script needs beside keys; `None` where no script can run.
     #[doc(hidden)]
     fn host(&mut self) -> Option<&mut dyn scripts::Host> {

@@ -8,6 +8,10 @@
 //!
 //! Only a core with kept keys sends a list, and only while a node is down. A calm ring sends the same bytes as without reports.
 //!
+//! ```text
+//!   meta of a SYNC:   | committed version u64 | wall clock u64 |        the clock, in Unix milliseconds, with `Feature::HeartbeatTimes`
+//! ```
+//!
 //! Lives here: these frames, and the last reports of each peer. Not here: leases (`leases`), the verdict on a slow peer
 //! (`links::probation`), the commands that the reports allow (`coordinator::majority`).
 
@@ -17,12 +21,14 @@ use super::links::{LinkId, Links, Symptom};
 use super::replication::commit;
 use super::state::requests::{Purpose, Request};
 use super::view::{PeerId, View};
-use super::{Cluster, Turn};
+use super::{Cluster, PeerRequest, Turn, clock_lead};
 use crate::command::Value;
 use crate::limits;
-use crate::peer::frame::{self, DoneFlags, Frame, Kind};
+use crate::peer::agreement::Feature;
+use crate::peer::frame::{self, DoneFlags, Frame, FrameError, Horizon, Kind};
 use crate::peer::near_cache::HAS_READERS;
 use crate::time::Monotonic;
+use crate::version::Version;
 
 /// The failure reports that a core has received and given.
 #[derive(Default)]
@@ -61,6 +67,36 @@ pub(super) enum Vote {
     No,
 }
 
+/// The fields of a heartbeat beside its list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Meta {
+    committed_through: Version,
+    unix_ms: Option<u64>,
+}
+
+/// The reports in the response to a heartbeat.
+pub(super) struct Response {
+    pub flags: DoneFlags,
+    /// The encoded list of the nodes that are down.
+    pub down: Vec<u8>,
+}
+
+impl Meta {
+    fn write(self, output: &mut Vec<u8>) {
+        frame::write_version(self.committed_through, output);
+        output.extend(self.unix_ms.into_iter().flat_map(u64::to_le_bytes));
+    }
+
+    fn read(meta: &[u8], horizon: Horizon) -> Result<Self, FrameError> {
+        match meta.as_chunks::<8>() {
+            ([version, time], []) => {
+                Ok(Self { committed_through: frame::read_version(version, horizon)?, unix_ms: Some(u64::from_le_bytes(*time)) })
+            }
+            _ => Ok(Self { committed_through: frame::read_version(meta, horizon)?, unix_ms: None }),
+        }
+    }
+}
+
 impl Statement {
     fn note(&mut self, is_yes: bool, sent_at: Monotonic) {
         let denied_since = self.denied_since.filter(|_| sent_at < self.valid_until).unwrap_or(sent_at);
@@ -85,6 +121,11 @@ impl FailureReports {
     /// Whether the last response over a link, however old, said that this node is down.
     pub(super) fn has_rejected_us(&self, link: LinkId) -> bool {
         self.of(link).is_some_and(|report| report.accepts_us.denied_since.is_some())
+    }
+
+    /// Handles a new link from a peer. It may be the first of several that take this node back, so the others get time to follow.
+    pub(super) fn on_inbound(&mut self, at: Monotonic) {
+        self.received.iter_mut().flat_map(|report| &mut report.accepts_us.denied_since).for_each(|since| *since = at);
     }
 
     /// Whether the core at the other end of a link treats this node as up.
@@ -117,7 +158,9 @@ pub(super) fn send(turn: &mut Turn<'_>, link: LinkId) {
     let asks = turn.engine.has_precious() && links.has_failure_reports(links.link(link).node);
     let list = if asks { encode(&turn.cluster.view, suspects(links)) } else { Vec::new() };
     let request = Request::with_value(link, Kind::Sync, Value::Bytes(&list), Purpose::Sync).with_flags(flags);
-    turn.cluster.send(request, moment, |output| frame::write_version(committed_through, output));
+    let takes_time = links.agreement(links.link(link).node).is_some_and(|agreement| agreement.has(Feature::HeartbeatTimes));
+    let meta = Meta { committed_through, unix_ms: takes_time.then_some(turn.now.unix_ms) };
+    turn.cluster.send(request, moment, |output| meta.write(output));
 }
 
 /// Asks for the clock of a core that commands wait to be sent to.
@@ -128,11 +171,33 @@ pub(super) fn request_clock(turn: &mut Turn<'_>, link: LinkId) {
     }
 }
 
-/// The value of the response to a heartbeat: those of the nodes in its list that are down for this core too.
-pub(super) fn confirm(turn: &mut Turn<'_>, heartbeat: &Frame<'_>) -> Vec<u8> {
+/// Handles a peer's heartbeat.
+///
+/// # Errors
+/// The frame is malformed.
+pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, heartbeat: &Frame<'_>) -> Result<Response, FrameError> {
+    let Meta { committed_through, unix_ms } = Meta::read(heartbeat.meta, turn.horizon())?;
+    turn.cluster.uncommitted.commit_through(from, committed_through);
+    if let Some((node, unix_ms)) = from.node.zip(unix_ms) {
+        clock_lead::on_heartbeat(turn, node, unix_ms);
+    }
+    let listed = decode(&turn.cluster.view, heartbeat);
+    let flags = DoneFlags::UP_ELSEWHERE.when(listed.contains(&turn.me()) && is_up_elsewhere(turn));
+    Ok(Response { flags, down: confirm(turn, listed) })
+}
+
+/// Whether any peer treats this node as up. An idle core would never find out, so this one begins to send heartbeats.
+fn is_up_elsewhere(turn: &mut Turn<'_>) -> bool {
+    let Cluster { links, failure_reports, active_at, .. } = &mut *turn.cluster;
+    *active_at = turn.at;
+    links.used().any(|(link, _)| failure_reports.accepts_us(links, link, turn.at) == Vote::Yes)
+}
+
+/// Encodes those of the listed nodes that are down for this core too.
+fn confirm(turn: &mut Turn<'_>, listed: Vec<PeerId>) -> Vec<u8> {
     let (at, me, mut confirmed) = (turn.at, turn.me(), Vec::new());
-    let Cluster { view, links, leases, failure_reports, active_at, .. } = &mut *turn.cluster;
-    for node in decode(view, heartbeat).into_iter().filter(|&node| node != me) {
+    let Cluster { links, leases, failure_reports, active_at, .. } = &mut *turn.cluster;
+    for node in listed.into_iter().filter(|&node| node != me) {
         if links.overlapping(node).all(|link| links.is_given_up(link)) && at >= leases.granted_until(node) {
             failure_reports.reported_until.insert(node, at + limits::PEER_LEASE_MS);
             confirmed.push(node);
@@ -217,6 +282,7 @@ mod tests {
     use super::*;
     use crate::cluster::view::Entry;
     use crate::placement::NodeId;
+    use crate::time::Timestamp;
 
     /// Nodes of other releases send and read these bytes.
     #[test]
@@ -224,6 +290,17 @@ mod tests {
         let entry = |id| Entry { id: NodeId::new(id).unwrap(), address: format!("{id}:1"), weight: 1, zone: String::new() };
         let view = View::new(&["a", "b"].map(entry), &entry("a").id, 64, 2).unwrap();
         assert_eq!(encode(&view, view.others()), [63, 132, 216, 68, 28, 11, 90, 87]);
-        assert_eq!([frame::HOPS_RECEIVER_DOWN, DoneFlags::LOG_FAILED.bits()], [1, 2]);
+        assert_eq!([frame::HOPS_RECEIVER_DOWN, DoneFlags::LOG_FAILED.bits(), DoneFlags::UP_ELSEWHERE.bits()], [1, 2, 128]);
+    }
+
+    #[test]
+    fn the_time_in_a_heartbeat_keeps_its_bytes() {
+        let (bytes, horizon) = ([7, 0, 0, 0, 0, 0, 0, 0, 9, 1, 0, 0, 0, 0, 0, 0], Horizon::at(Timestamp { unix_ms: 1000 }));
+        for (length, unix_ms) in [(8, None), (16, Some(265))] {
+            let (meta, mut written) = (Meta { committed_through: Version::from_bits(7), unix_ms }, Vec::new());
+            meta.write(&mut written);
+            assert_eq!((&written[..], Meta::read(&written, horizon).ok()), (&bytes[..length], Some(meta)));
+        }
+        assert!(Meta::read(&bytes[..12], horizon).is_err());
     }
 }

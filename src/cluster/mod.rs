@@ -7,7 +7,7 @@
 //!                  reply/          ends it                            inbound/        requests and responses of other nodes
 //!   tables         state/          requests in progress               links/          the nodes that can be reached
 //!                  view            members and owners                 leases          whether this core may answer alone
-//!                  heartbeat       leases and failure reports
+//!                  heartbeat       leases and failure reports         clock_lead      the clocks of peers
 //!   the ring       view_change     applies a new view                 progress        the nodes that have applied it
 //!                  handoff/        hints and transfers                conflicts/      keys that both sides of a split wrote
 //!                  flush           flush_all, in two rounds           drain           a planned stop
@@ -62,6 +62,7 @@ use crate::routing::ShardId;
 use crate::time::{Monotonic, Timestamp};
 
 pub(crate) mod blocking;
+mod clock_lead;
 mod conflicts;
 pub(crate) mod coordinator;
 mod disk;
@@ -182,6 +183,7 @@ pub struct Cluster {
     pins: Pins,
     /// Copies that are too long for one frame.
     parts: Parts,
+    backlog: replication::backlog::Backlog,
     arrivals: Arrivals,
     handoffs: Handoffs,
     repair: Repair,
@@ -280,6 +282,7 @@ impl Cluster {
             uncommitted: Uncommitted::new(quarter_bytes.max(replication::commit::BYTES_MIN)),
             pins: Pins::default(),
             parts: Parts::default(),
+            backlog: replication::backlog::Backlog::new(quarter_bytes),
             arrivals: Arrivals::default(),
             handoffs: Handoffs::new(nodes),
             repair: Repair::default(),
@@ -421,7 +424,8 @@ impl Cluster {
     pub(crate) fn confirmed_replicas_count(&self) -> usize {
         let is_reachable = |&node: &PeerId| self.view.index_of(node).is_some() && !self.links.is_lost(node);
         let holders_count = self.links.others().filter(is_reachable).count() + usize::from(self.view.me_index.is_some());
-        holders_count.min(self.view.ring.redundancy()).saturating_sub(1).min(self.fewest_replicas.unwrap_or(usize::MAX))
+        let fewest_count = if self.parts.lack_acknowledged() { 0 } else { self.fewest_replicas.unwrap_or(usize::MAX) };
+        holders_count.min(self.view.ring.redundancy()).saturating_sub(1).min(fewest_count)
     }
 
     /// The reason why a node does not take what this core has for it, if waiting may not help.

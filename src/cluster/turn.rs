@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::conflicts::{self, reload};
 use super::coordinator::cross_core::{self, OtherCores, Unpublished};
-use super::coordinator::{self, coalesce, reads};
+use super::coordinator::{self, coalesce, majority, reads};
 use super::disk::{hint_log, sync_acks, watermark};
 use super::drain::{self, Drain};
 use super::flash::resume;
@@ -29,7 +29,9 @@ use super::state::requests::Moment;
 use super::txn::mset_sender;
 use super::upstream::loads;
 use super::view::{Owners, PeerId, View};
-use super::{Cluster, Mistake, blocking, flash, flush, heartbeat, mixed_versions, outside, reply, standstill, view_change};
+use super::{
+    Cluster, Mistake, blocking, clock_lead, flash, flush, heartbeat, mixed_versions, outside, reply, standstill, view_change,
+};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
@@ -184,8 +186,13 @@ impl Turn<'_> {
             is_core.then(|| agreement.map(|agreement| agreement.persistence()).unwrap_or_default()),
         );
         self.on_contact(node);
+        if is_core {
+            self.cluster.failure_reports.on_inbound(self.at);
+        }
         // An identity that is named again shows an old time, so only a link of ours lowers the lead.
-        self.cluster.links.set_lead(node, self.lead_of(identity).max(self.cluster.links.node(node).lead_ms));
+        self.cluster
+            .links
+            .set_lead(node, clock_lead::lead_of(self, identity.unix_ms).max(self.cluster.links.node(node).lead_ms));
         if let Some(agreement) = agreement.filter(|_| identity.target_core == self.core.0) {
             self.cluster.links.handle_agreement(node, identity, agreement);
         }
@@ -298,7 +305,7 @@ impl Turn<'_> {
             let answered = self.cluster.answered(link, frame.head.id, self.at);
             let sent_at = answered.ok_or(FrameError("an answer that nobody waits for"))?.sent_at;
             let symptom = heartbeat::symptom_of(self, link, frame, sent_at);
-            self.cluster.links.score_trial(link, symptom, self.at)
+            self.cluster.links.score_trial(link, symptom, frame::DoneFlags::of(&frame.head), self.at)
         };
         if is_over {
             self.cluster.links.hang_up(link);
@@ -320,7 +327,7 @@ impl Turn<'_> {
         self.cluster.progress.on_link_up(link);
         let persistence = self.cluster.links.agreement(node).map(Agreement::persistence).unwrap_or_default();
         self.on_identity(node, identity, Some(persistence));
-        self.cluster.links.set_lead(node, self.lead_of(identity));
+        self.cluster.links.set_lead(node, clock_lead::lead_of(self, identity.unix_ms));
         if self.cluster.links.reconnect_all(self.at) || self.cluster.links.is_given_up(link) {
             self.on_return();
         }
@@ -357,7 +364,8 @@ impl Turn<'_> {
         let (until, was_given_up) = (self.cluster.links.may_execute_until(link), self.cluster.links.is_given_up(link));
         let was_up = down(&mut self.cluster.links, link, self.at);
         if !was_given_up && self.cluster.links.is_given_up(link) {
-            self.pass_unheard_versions();
+            clock_lead::follow(self);
+            majority::note_contested(self);
             self.on_coordinator_lost();
         }
         self.cluster
@@ -373,22 +381,6 @@ impl Turn<'_> {
             responses::lost(self, purpose, was_up, until);
         }
         responses::retry(self);
-    }
-
-    /// This core may stand in for another node now. That node may have logged a write whose copies never left; at its return, this write
-    /// must lose to those that are acknowledged here meanwhile. Its version is at most the time of the ring's fastest clock.
-    fn pass_unheard_versions(&mut self) {
-        let links = &self.cluster.links;
-        let lead_ms = links.others().map(|node| links.node(node).lead_ms).max().unwrap_or(0);
-        if lead_ms > 0 && !planted!(self.cluster.options, LeadIgnored) {
-            let lead_ms = (lead_ms + LEAD_ERROR_MS).min(limits::PEER_CLOCK_SKEW_MS_MAX);
-            self.engine.observe(Version::last_at(self.now.plus_ms(lead_ms)));
-        }
-    }
-
-    /// How far the clock of a handshake is ahead of ours, in milliseconds.
-    fn lead_of(&self, identity: &Identity) -> u64 {
-        identity.unix_ms.saturating_sub(self.now.unix_ms).min(limits::PEER_CLOCK_SKEW_MS_MAX)
     }
 
     /// Moves everything that has become ready to `outputs`, which must be empty.
@@ -474,6 +466,7 @@ impl Turn<'_> {
         }
         standstill::notice(self);
         outside::look(self);
+        majority::note_contested(self);
         conflicts::tick(self);
         self.cluster.hints.note_evicted(self.engine.evicted_count());
         let passed_ms = self.at - self.cluster.ticked_at;
@@ -491,6 +484,9 @@ impl Turn<'_> {
             self.lose_link(link, "it does not answer", Links::down);
         }
         cross_core::release_replaced(self);
+        if self.cluster.leases.may_omit_uncommitted(self.at) {
+            clock_lead::follow(self);
+        }
         let active = self.cluster.is_changing() || self.at < self.cluster.active_at + limits::PEER_ACTIVE_MS;
         if active {
             self.cluster.links.connect_overlapping(self.at);
@@ -500,8 +496,10 @@ impl Turn<'_> {
         self.cluster.progress.tick(self.at);
         handoff::look_for_lost(self);
         handoff::settle(self);
-        let Cluster { fewest_replicas, links, hints, .. } = &mut *self.cluster;
-        fewest_replicas.take_if(|_| links.others().all(|node| hints.is_clean(node)));
+        if self.cluster.links.others().all(|node| self.cluster.hints.is_clean(node)) {
+            self.cluster.fewest_replicas = None;
+            self.cluster.backlog.trim(self.at);
+        }
         for link in self.cluster.links.heartbeats_due(active, self.at) {
             heartbeat::send(self, link);
         }
@@ -728,6 +726,18 @@ impl Turn<'_> {
         }
     }
 
+    /// For a key that is absent here, the version up to which the item of a node that has restored an old state is stale. Its
+    /// successor has reached this owner, and has gone since.
+    #[inline]
+    pub(super) fn outdated_through(&mut self, node: PeerId, hash: u64) -> Version {
+        let version = self.cluster.handoffs.outdated_through(node);
+        let is_known = version.is_some()
+            && self.owns(node, hash)
+            && self.owns(self.me(), hash)
+            && !self.cluster.handoffs.may_have_purged(self.partition_of(hash));
+        if is_known { version } else { Version::NONE }
+    }
+
     /// Whether everything that came for a node since its first partition became dirty is still here.
     pub(super) fn has_all_for(&self, node: PeerId) -> bool {
         self.engine.evicted_count() == self.cluster.hints.target(node).evicted_before
@@ -736,7 +746,3 @@ impl Turn<'_> {
 
 /// Milliseconds without a tick after which this core takes it that it stood still.
 const STOOD_STILL_MS: u64 = 100;
-
-/// A handshake shows a lead too low by its own time of travel, and the clocks drift afterwards. A crash may be noticed sooner than
-/// that, so a stand-in adds this many milliseconds.
-const LEAD_ERROR_MS: u64 = 100;

@@ -94,6 +94,7 @@ pub(crate) use self::eviction::volatile::Victims;
 use self::notify::Listeners;
 use self::notify::keyspace_events::Reaping;
 pub use self::notify::{Invalidated, Wanted};
+pub(crate) use self::replication::Contested;
 pub use self::replication::Walk;
 pub use self::replication::deltas::{Added, Arrival};
 pub(crate) use self::replication::fences::{FenceId, FenceScope};
@@ -250,6 +251,7 @@ pub struct Engine {
     pub(crate) refuses_streams: bool,
     /// Another node of the ring could not keep the copy of a hash whose fields expire.
     pub(crate) refuses_field_expiry: bool,
+    pub(crate) contested: Contested,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -420,6 +422,7 @@ impl Engine {
             has_long: false,
             refuses_streams: false,
             refuses_field_expiry: false,
+            contested: Contested::default(),
             statistics: Statistics::default(),
         }
     }

@@ -75,13 +75,17 @@ pub enum Feature {
     FailureReports = 13,
     /// The first owner tells the other owners which items are in use.
     Uses = 14,
+    /// An owner that returns with an older version of a long collection gets only the changes since.
+    Backlog = 15,
+    /// Heartbeats carry the wall clock.
+    HeartbeatTimes = 16,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
-        BatchedCopies, FailureReports, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks,
-        Unsaved, Uses, Wakeups,
+        Backlog, BatchedCopies, FailureReports, HeartbeatTimes, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers,
+        Records, Runs, SharedLinks, Unsaved, Uses, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -97,6 +101,8 @@ const FEATURES: u64 = {
         | 1 << Losers as u8
         | 1 << FailureReports as u8
         | 1 << Uses as u8
+        | 1 << Backlog as u8
+        | 1 << HeartbeatTimes as u8
 };
 
 /// The part of its former life that a node has restored from disk.

@@ -17,6 +17,7 @@ use crate::cluster::links::LinkId;
 use crate::cluster::mistakes::planted;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Turn};
+use crate::engine::Contested;
 use crate::key::{Key, database_of};
 
 /// The next step of a command that builds on a kept value.
@@ -38,13 +39,23 @@ pub(super) fn is_certain(turn: &Turn<'_>) -> bool {
 
 /// Whether the rules apply to a key. Under `--conflicts keep` and `reload`, the user wants both sides of a split to write.
 pub(in crate::cluster) fn applies(turn: &Turn<'_>, key: &Key<'_>) -> bool {
-    let Cluster { view, splits, serves_in_minority, options, .. } = &*turn.cluster;
-    let place = database_of(key.bytes).0;
+    let (report, place) = (&turn.cluster.splits.report, database_of(key.bytes).0);
+    is_in_force(turn.cluster) && turn.engine.is_precious(key) && !(report.keeps(place) || report.reloads(place))
+}
+
+fn is_in_force(Cluster { view, serves_in_minority, options, .. }: &Cluster) -> bool {
     !(*serves_in_minority || planted!(options, MinorityServes))
         && view.ring.redundancy() > 1
         && view.ring.members().len() >= NODES_MIN
-        && turn.engine.is_precious(key)
-        && !(splits.report.keeps(place) || splits.report.reloads(place))
+}
+
+/// Tells the engine which keys a node that is down for this core may be writing.
+pub(in crate::cluster) fn note_contested(turn: &mut Turn<'_>) {
+    let links = &turn.cluster.links;
+    let may_be_split =
+        links.lost_nodes().any(|node| !links.has_ended(node) && links.overlapping(node).any(|link| links.is_given_up(link)));
+    let serves_kept = !is_in_force(turn.cluster) || turn.cluster.splits.report.keeps_any();
+    turn.engine.contested = Contested { cached: may_be_split, kept: may_be_split && serves_kept };
 }
 
 /// Judges a command on a key to which the rules apply. Its peers have been read.

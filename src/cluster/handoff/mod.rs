@@ -147,6 +147,17 @@ impl Handoffs {
         if self.is_restored { Version::MAX } else { self.inherited_through }
     }
 
+    /// The version up to which a node has restored items that may have been overwritten; none unless its state was old.
+    #[inline]
+    pub(super) fn outdated_through(&self, node: PeerId) -> Version {
+        self[node].outdated_through
+    }
+
+    /// Whether items of a partition may be absent here because of a purge.
+    pub(super) fn may_have_purged(&self, partition: u32) -> bool {
+        self.purges.is_purging() || self.purges.has_emptied(partition)
+    }
+
     /// Progress of the last transfer to a node.
     pub(super) fn figures(&self, node: PeerId) -> TransferFigures {
         self[node].figures
@@ -315,7 +326,8 @@ fn is_clean(turn: &Turn<'_>, node: PeerId) -> bool {
 pub(super) fn lacked_by(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
     let hint = turn.cluster.hints.get(node, key.bytes).map(|hint| hint.version);
     // That version itself is what is lacking, and no reason to drop it where it has arrived by another way.
-    hint.or_else(|| gone_from_dirty(turn, node, key)).map(Version::previous).filter(|version| version.is_some())
+    let lacked = hint.or_else(|| gone_from_dirty(turn, node, key)).map_or(Version::NONE, Version::previous);
+    Some(lacked.max(turn.outdated_through(node, key.hash))).filter(|version| version.is_some())
 }
 
 /// The newest write of an absent key that may have gone from a node's dirty partition without a trace.

@@ -38,8 +38,8 @@ use crate::key::{Encoding, KeyBuffer};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
-    self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, PutsFlags,
-    ReportFlags, Stamp, VersionsFlags,
+    self, Along, BeginFlags, DoneFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies,
+    PutsFlags, ReportFlags, Stamp, VersionsFlags,
 };
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
@@ -137,10 +137,8 @@ pub(super) fn serve(
         Kind::Part => receive::serve_part(turn, from, frame, output),
         Kind::Fetch => serve_fetch(turn, from, frame, output),
         Kind::Sync => {
-            let committed_through = frame::read_version(frame.meta, turn.horizon())?;
-            turn.cluster.uncommitted.commit_through(from, committed_through);
-            let down = heartbeat::confirm(turn, frame);
-            done_with(turn, from, turn.engine.clock(), &down, output);
+            let response = heartbeat::serve(turn, from, frame)?;
+            done_with(turn, from, turn.engine.clock(), &response, output);
             Ok(())
         }
         Kind::Fence => {
@@ -516,13 +514,13 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
 }
 
 fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut Buffer) {
-    done_with(turn, from, version, &[], output);
+    done_with(turn, from, version, &heartbeat::Response { flags: DoneFlags::NONE, down: Vec::new() }, output);
 }
 
-fn done_with(turn: &mut Turn<'_>, from: PeerRequest, version: Version, value: &[u8], output: &mut Buffer) {
-    let flags = grant_lease(turn, from).bits() | heartbeat::log_flag(turn).bits();
+fn done_with(turn: &mut Turn<'_>, from: PeerRequest, version: Version, reports: &heartbeat::Response, output: &mut Buffer) {
+    let flags = grant_lease(turn, from).bits() | (heartbeat::log_flag(turn) | reports.flags).bits();
     let head = (Kind::Done, flags, heartbeat::hops_for(turn, from.node), from.id);
-    frame::write(output, head, turn.stamp(), Value::Bytes(value), |meta| frame::write_version(version, meta));
+    frame::write(output, head, turn.stamp(), Value::Bytes(&reports.down), |meta| frame::write_version(version, meta));
 }
 
 /// Most bytes of a hit apart from its key, its echoed arguments and its value. A text hit with flags, length and CAS has 55.

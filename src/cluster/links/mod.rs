@@ -85,7 +85,7 @@ pub struct Node {
     lost: bool,
     /// It has announced that it stops: further contact from this incarnation is no reason to wait for it.
     has_ended: bool,
-    /// How far its clock is ahead of ours, as its handshakes have shown, in milliseconds.
+    /// How far its clock is ahead of ours, in milliseconds: see `clock_lead`.
     pub(super) lead_ms: u64,
 }
 
@@ -753,7 +753,7 @@ impl Links {
             target.contact_ignored_until = at + target.contact_ignored_ms;
             target.contact_ignored_ms = (2 * target.contact_ignored_ms).min(limits::PEER_CONTACT_IGNORED_MS_MAX);
         }
-        target.backoff_ms = (2 * target.backoff_ms).clamp(limits::PEER_BACKOFF_MS_MIN, limits::PEER_BACKOFF_MS_MAX);
+        target.backoff_ms = (2 * target.backoff_ms).clamp(limits::PEER_BACKOFF_MS_MIN, target.health.backoff_ms_max());
         target.health.on_link_lost();
         target.is_ready = false;
         target.outgoing.clear();

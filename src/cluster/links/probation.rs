@@ -8,12 +8,16 @@
 //! On trial a link stays `Probing`: it carries only heartbeats, its peer counts as down, and contact from that peer changes nothing.
 //! A core that finds most peers late is the slow one, or the whole ring is busy, so it declares nobody down.
 //!
+//! Kept keys are refused while nodes disagree on their coordinator, and a link that has timed out returns without a probation. So a
+//! trial is short once another link or node treats the peer as up.
+//!
 //! Lives here: the score of a link's heartbeats, and its probation. Not here: the heartbeats (`heartbeat`), silence (`links`).
 
 use super::{LinkId, LinkState, Links};
 use crate::cluster::view::PeerId;
 use crate::limits;
 use crate::peer::agreement::Feature;
+use crate::peer::frame::DoneFlags;
 use crate::time::Monotonic;
 
 /// The reason why the response to a heartbeat is bad.
@@ -40,14 +44,6 @@ struct Probation {
 }
 
 impl Symptom {
-    /// The cause, as the label of a metric.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Late => "slow",
-            Self::LogFailed => "disk",
-        }
-    }
-
     /// The cause, for the log and `ring status`.
     pub(crate) fn sentence(self) -> &'static str {
         match self {
@@ -64,6 +60,11 @@ impl Health {
 
     pub(super) fn is_on_trial(&self) -> bool {
         self.probation.is_some_and(|probation| probation.good_since.is_some())
+    }
+
+    /// The longest pause between two attempts to connect, in milliseconds. A trial must begin soon after the others' links are back.
+    pub(super) fn backoff_ms_max(&self) -> u64 {
+        if self.is_on_probation() { limits::PEER_BACKOFF_MS_MAX / 2 } else { limits::PEER_BACKOFF_MS_MAX }
     }
 
     /// Handles the loss of the link. A probation outlasts it.
@@ -128,13 +129,21 @@ impl Links {
     }
 
     /// Scores the response to a heartbeat of a trial. If the peer has passed, the link is closed, and made again as any other.
-    pub(in crate::cluster) fn score_trial(&mut self, link: LinkId, symptom: Option<Symptom>, at: Monotonic) -> bool {
+    pub(in crate::cluster) fn score_trial(
+        &mut self,
+        link: LinkId,
+        symptom: Option<Symptom>,
+        flags: DoneFlags,
+        at: Monotonic,
+    ) -> bool {
+        let has_other_link = self.of_node(self.link(link).node).iter().any(|&other| self.link(other).state == LinkState::Up);
+        let trial_ms = if has_other_link || flags.contains(DoneFlags::UP_ELSEWHERE) { SHORT_TRIAL_MS } else { TRIAL_MS };
         let health = &mut self.activity_mut(link).health;
         if let Some(symptom) = symptom {
             health.probation = Some(Probation { symptom, good_since: Some(at) });
         }
         let has_passed =
-            health.probation.and_then(|probation| probation.good_since).is_some_and(|since| at >= since + TRIAL_MS);
+            health.probation.and_then(|probation| probation.good_since).is_some_and(|since| at >= since + trial_ms);
         if has_passed {
             *health = Health::default();
             self.activity_mut(link).backoff_ms = 0;
@@ -150,3 +159,5 @@ const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - limits::PEER_PING_MS;
 const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;
 /// The time for which all responses of a trial must be good, in milliseconds.
 const TRIAL_MS: u64 = 5000;
+/// The same for a peer that another link or node treats as up.
+const SHORT_TRIAL_MS: u64 = 3 * limits::PEER_PING_MS;

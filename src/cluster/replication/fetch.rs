@@ -40,6 +40,9 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
     }
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
     let (version, key, buckets) = (put.replica.version, put.replica.key, turn.buckets());
+    if is_outdated(turn, node, &put.replica) {
+        return Ok(Fetched::Here(Version::NONE));
+    }
     conflicts::on_copy(turn, node, &put.replica);
     if FoundFlags::APART.is_in(&frame.head) {
         // The replica is sent separately. The fetch is repeated until it has arrived.
@@ -62,6 +65,12 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
         turn.cluster.operations.overtaken(key.whole_hash());
     }
     Ok(Fetched::Here(version))
+}
+
+/// Whether a replica from a node that has restored an old state would bring a key back that has gone since.
+#[inline]
+pub(super) fn is_outdated(turn: &mut Turn<'_>, node: PeerId, replica: &Replica<'_>) -> bool {
+    replica.version <= turn.outdated_through(node, replica.key.hash) && turn.engine.header_of(&replica.key, turn.now).is_none()
 }
 
 /// Asks the core at the other end of a link for its version of a command's key.

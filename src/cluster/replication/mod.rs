@@ -10,12 +10,14 @@
 //!   send      sends one replica, whole or in parts     receive        stores the replicas of other nodes
 //!   fetch     fetches and merges replicas              commit         tracks writes that may not be on every owner
 //!   uses      keeps the replicas of used items         anti_entropy   compares the owners in the background
+//!   backlog   keeps deltas for owners that return
 //! ```
 //!
 //! Lives here: the replicas of one command. Not here: its execution (`coordinator`), its reply (`reply`), deliveries to an owner
 //! that returns (`handoff`).
 
 pub(super) mod anti_entropy;
+pub(super) mod backlog;
 pub(super) mod commit;
 pub(super) mod fetch;
 pub(super) mod receive;
@@ -79,6 +81,9 @@ fn send_copies(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> b
     if !chosen.is_empty() && has_several_copies {
         commit::track(turn, id, version);
     }
+    if chosen.is_empty() && !missing.is_empty() {
+        with_plain_key(command, |key| send::note_unsent(turn, key));
+    }
     let forgotten = turn.is_planted(Mistake::CopiesForgotten);
     for &(node, link) in chosen.iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
         put(turn, id, (node, link, true), command, &missing);
@@ -133,7 +138,10 @@ fn finish_without_owner(turn: &mut Turn<'_>, id: OperationId) {
     match may_acknowledge(turn, id) {
         Vote::Open => {
             turn.cluster.active_now(turn.at);
-            turn.op(id).into_iter().for_each(|op| op.write_state().is_unsure = true);
+            if let Some(write) = turn.op(id).map(|op| op.write_state()) {
+                write.is_unsure = true;
+                write.failed.retain(|_| !write.placed.is_empty());
+            }
             turn.cluster.operations.park(id);
         }
         vote => acknowledge(turn, id, vote),
@@ -143,9 +151,11 @@ fn finish_without_owner(turn: &mut Turn<'_>, id: OperationId) {
 /// Whether a write that an owner lacks may be acknowledged. If this node was cut off meanwhile, the majority's writes will replace it.
 fn may_acknowledge(turn: &mut Turn<'_>, id: OperationId) -> Vote {
     let Some(op) = turn.op(id).filter(|op| !op.is_answered()) else { return Vote::Yes };
-    let (hash, is_alone) = (op.hash, op.write_state().placed.is_empty());
+    let (hash, is_alone, failed) = (op.hash, op.write_state().placed.is_empty(), op.write_state().failed.to_vec());
     match false_misses::needs_majority(turn, id) && !planted!(turn.cluster.options, LoneWriteAcknowledged) {
         false => Vote::Yes,
+        // A node that has rejected the replica, because its disk is behind, is asked again.
+        true if is_alone && failed.iter().any(|&node| turn.reach(node, hash) != Reach::Away) => Vote::Open,
         true if is_alone => Vote::No,
         true => majority::vote(turn, hash),
     }

@@ -11,7 +11,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::fetch::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked, with_overdraft};
+use super::fetch::{hint_node_hashes, hint_owners, hint_pending, is_outdated, merge_arrival, merge_marked, with_overdraft};
 use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
 use crate::cluster::flash::requests::{postpone_part, postpone_replica};
@@ -19,11 +19,13 @@ use crate::cluster::handoff::transfer;
 use crate::cluster::mistakes::planted;
 use crate::cluster::reply::reject::refuse;
 use crate::cluster::{Mistake, PeerRequest, Turn, conflicts};
-use crate::command::Value;
+use crate::command::{Replica, Value};
 use crate::engine::{Added, Arrival, Merge};
 use crate::limits;
+use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Frame, FrameError, Kind, Outcome, Outcomes, PartFlags, Put, PutDone, PutDoneFlags};
 use crate::time::Monotonic;
+use crate::version::Version;
 
 /// Replicas that arrive in parts and are not complete yet.
 #[derive(Default)]
@@ -228,6 +230,9 @@ fn take_copy(
     if let Value::Dropped { .. } = put.replica.value {
         return PutDone::Busy;
     }
+    if from.node.is_some_and(|node| is_outdated(turn, node, &put.replica)) {
+        return PutDone::Kept(put.replica.version);
+    }
     note_copy(turn, from, &put);
     let done = match with_overdraft(turn, &put.replica, head.is_replayed(), |turn| merge(turn, &put)) {
         None => return PutDone::Lacks,
@@ -307,7 +312,9 @@ fn take_part(
     if flags.contains(PartFlags::FIRST) {
         turn.cluster.arrivals.0.retain(|other| !is_same(other));
         note_copy(turn, from, put);
-        if let Some(here) = turn.engine.header_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
+        let is_kept =
+            |here: &Replica<'_>| here.version >= replica.version || (flags.contains(PartFlags::HAS_BACKLOG) && !here.tombstone);
+        if let Some(here) = turn.engine.header_of(&replica.key, turn.now).filter(is_kept) {
             return Ok(Came::Answer(PutDone::Kept(here.version)));
         }
         let has_room = turn.cluster.arrivals.0.len() < ARRIVING_MAX;
@@ -316,6 +323,10 @@ fn take_part(
         };
         let arriving = Arriving { connection, key: replica.key.bytes.into(), arrival, since: turn.at };
         turn.cluster.arrivals.0.push(arriving);
+    }
+    if let Some(version) = overtaken_by(turn, from, replica) {
+        turn.cluster.arrivals.0.retain(|other| !is_same(other));
+        return Ok(Came::Answer(PutDone::Kept(version)));
     }
     let arriving = &mut turn.cluster.arrivals.0;
     let Some(place) = arriving.iter().position(is_same) else { return Ok(Came::Answer(PutDone::Busy)) };
@@ -337,6 +348,13 @@ fn take_part(
         }
         Added::Garbled => Err(FrameError("a part of a collection that is none")),
     }
+}
+
+/// The local version, if another node has delivered the replica during its transfer. An older release could take this response for
+/// that to its last part, which may have a newer version.
+fn overtaken_by(turn: &mut Turn<'_>, from: PeerRequest, replica: &Replica<'_>) -> Option<Version> {
+    turn.cluster.links.agreement(from.node?).filter(|agreement| agreement.has(Feature::Backlog))?;
+    turn.engine.header_of(&replica.key, turn.now).map(|here| here.version).filter(|&version| version >= replica.version)
 }
 
 #[inline]

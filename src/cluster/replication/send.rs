@@ -8,10 +8,13 @@
 //!                                     PART, PART, ..       some elements each, a few parts in flight
 //!                                     PART with changes    the delta of a write during the transfer, applied there too
 //!                                     PART, last           the replica is complete, and is merged like any other
+//!   the same, to a node with an       PART, first          KEPT names that version
+//!   older version in the backlog      CHANGE, CHANGE, ..   the deltas since
 //! ```
 //!
-//! So a collection in transfer, which may take an eighth of the memory, is never duplicated, and no command waits for it. A
-//! second send of the same replica waits for the transfer in progress.
+//! So a collection in transfer, which may take an eighth of the memory, is never duplicated, and commands go on changing it. A
+//! second send of the same replica waits for the transfer in progress. A write does not wait for the transfer of a long collection
+//! to a stand-in, only for that node's next response: the owner that it replaces has all earlier writes.
 //!
 //! A value or element that exceeds the other node's frame limit is not sent: that node gets a tombstone, as for an evicted item.
 //! An item that may not be evicted remains to be delivered.
@@ -23,6 +26,7 @@ use std::collections::BTreeSet;
 
 use arrayvec::ArrayVec;
 
+use super::backlog::{Backlog, Cursor, Delta};
 use super::commit;
 use crate::call;
 use crate::cluster::flash::replicas::OwnedDestination;
@@ -35,6 +39,7 @@ use crate::key::{Key, losers, name_if_misrouted};
 use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PartFlags, PutDone};
 use crate::placement::REDUNDANCY_MAX;
+use crate::time::Monotonic;
 use crate::version::Version;
 
 /// The destination of a replica, and the metadata that is sent with it.
@@ -105,6 +110,11 @@ impl Parts {
     pub(in crate::cluster) fn is_empty(&self) -> bool {
         self.sending.is_empty() && self.failed.is_empty()
     }
+
+    /// Whether a stand-in is still receiving a collection whose writes were acknowledged.
+    pub(in crate::cluster) fn lack_acknowledged(&self) -> bool {
+        self.sending.iter().any(|sending| sending.lacks_acknowledged)
+    }
 }
 
 /// The transfer of one replica in parts.
@@ -124,6 +134,13 @@ struct Sending {
     /// The requests that wait for this transfer.
     waiting: Vec<Purpose>,
     along: AlongAll,
+    /// How often the other node may still be offered the backlog.
+    offers_count: u8,
+    /// The deltas that were sent, if the transfer consists of deltas.
+    catch_up: Option<Cursor>,
+    /// Writes do not wait for the end of this transfer.
+    is_in_background: bool,
+    lacks_acknowledged: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,6 +166,11 @@ struct AlongAll {
 }
 
 impl AlongAll {
+    fn of_part(&self, is_last: bool, committed_through: Version) -> Along<'_> {
+        let committed_through = (self.is_tracked && is_last).then_some(committed_through);
+        Along { exempt: self.exempt, missing: &self.missing, committed_through }
+    }
+
     fn add(&mut self, to: &Destination<'_>) {
         self.exempt |= to.along.exempt;
         self.is_tracked |= to.along.committed_through.is_some();
@@ -216,6 +238,7 @@ fn send_at_once(
     // The delta of one command may have any length, but parts are bounded.
     let changes = changes.filter(|(_, changes)| turn.cluster.links.fit(to.node, changes.len()) == Fit::Fits);
     let bytes = large.packed_bytes();
+    note_delta(&mut turn.cluster.backlog, &replica, changes, turn.at);
     let parts = &mut turn.cluster.parts;
     let same = parts.sending.iter_mut().rev().find(|sending| sending.node == to.node && *sending.key == *key.bytes);
     if let Some(sending) = same.filter(|sending| sending.version == version || sending.stage != Stage::Ends) {
@@ -225,6 +248,11 @@ fn send_at_once(
             return Some(version);
         }
         let (base, changes) = changes.unwrap_or_default();
+        if base == sending.version && sending.catch_up.is_some() {
+            // The delta follows the others from the backlog.
+            sending.version = version;
+            return Some(version);
+        }
         if base == sending.version && sending.stage != Stage::Begins {
             large.follow(&mut sending.cursor, changes);
             (sending.version, sending.under_way) = (version, sending.under_way + 1);
@@ -244,9 +272,31 @@ fn send_at_once(
             turn.cluster.send(request, moment, |output| frame::write_change(base, &replica, to.along, output));
         }
         _ if bytes <= PART_BYTES => return put(turn.cluster, &replica, &to, moment, purpose),
-        _ => begin(turn, key, to, version, purpose),
+        _ => begin(turn, key, to, Whole { version, bytes }, purpose),
     }
     Some(version)
+}
+
+/// Adds the last command's delta to the backlog, if its collection is long.
+#[inline]
+fn note_delta(backlog: &mut Backlog, replica: &Replica<'_>, changes: Option<(Version, &[u8])>, at: Monotonic) {
+    let is_long =
+        matches!(replica.value, Value::Large(large) if large.goes_in_parts() && large.packed_bytes() >= LONG_BYTES_MIN);
+    if let Some((base, changes)) = changes.filter(|_| is_long) {
+        backlog.add(Delta { key_hash: replica.key.whole_hash(), base, version: replica.version, changes }, at);
+    }
+}
+
+/// Handles a write that no other node can get now.
+#[cold]
+pub(super) fn note_unsent(turn: &mut Turn<'_>, key: &Key<'_>) {
+    let Some(version) = turn.engine.header_of(key, turn.now).map(|here| here.version) else { return };
+    // Only a value in memory has a delta, so no value is read from flash here.
+    if turn.engine.changes_to(version).is_some()
+        && let Some((replica, changes)) = turn.engine.copy_with_changes(key, turn.now)
+    {
+        note_delta(&mut turn.cluster.backlog, &replica, changes, turn.at);
+    }
 }
 
 /// Sends the patches of a long string to a node that can apply them, and any other replica whole. A CHANGE has no room for the
@@ -347,7 +397,17 @@ pub(in crate::cluster) fn send_to_asker(turn: &mut Turn<'_>, from: PeerRequest, 
     }
 }
 
-fn begin(turn: &mut Turn<'_>, key: &Key<'_>, to: Destination<'_>, version: Version, purpose: Purpose) {
+/// The collection with which a transfer begins.
+#[derive(Clone, Copy)]
+struct Whole {
+    version: Version,
+    bytes: usize,
+}
+
+fn begin(turn: &mut Turn<'_>, key: &Key<'_>, to: Destination<'_>, Whole { version, bytes }: Whole, purpose: Purpose) {
+    let is_known = turn.cluster.links.agreement(to.node).is_some_and(|agreement| agreement.has(Feature::Backlog));
+    let has_backlog = is_known && bytes >= LONG_BYTES_MIN && !turn.cluster.backlog.is_empty();
+    let is_in_background = bytes >= LONG_BYTES_MIN && !turn.keeps(to.node, key.hash);
     let parts = &mut turn.cluster.parts;
     let mut sending = Sending {
         serial: 0,
@@ -360,6 +420,10 @@ fn begin(turn: &mut Turn<'_>, key: &Key<'_>, to: Destination<'_>, version: Versi
         under_way: 0,
         waiting: vec![purpose],
         along: AlongAll::default(),
+        offers_count: if has_backlog { OFFERS_MAX } else { 0 },
+        catch_up: None,
+        is_in_background,
+        lacks_acknowledged: false,
     };
     sending.along.add(&to);
     sending.begin(&mut parts.serial, version);
@@ -374,6 +438,24 @@ impl Sending {
         *serial = serial.wrapping_add(1);
         (self.serial, self.version, self.stage, self.under_way) = (*serial, version, Stage::Begins, 0);
         self.cursor.clear();
+        self.catch_up = None;
+    }
+
+    /// Starts the transfer again, because the other node has an older version. It gets the deltas since, if they were offered.
+    fn begin_from(&mut self, serial: &mut u32, kept: Version) {
+        let was_offered = self.stage == Stage::Asks && self.offers_count > 0;
+        self.begin(serial, self.version);
+        if was_offered {
+            (self.offers_count, self.catch_up, self.stage) = (self.offers_count - 1, Some(Cursor::at(kept)), Stage::Goes);
+        }
+    }
+
+    /// Takes the writes that need not wait for the end of the transfer.
+    fn release_writes(&mut self) -> Vec<Purpose> {
+        let is_released = |purpose: &mut Purpose| self.is_in_background && matches!(purpose, Purpose::Copy(..));
+        let released: Vec<Purpose> = self.waiting.extract_if(.., is_released).collect();
+        self.lacks_acknowledged |= !released.is_empty();
+        released
     }
 
     /// The number of parts that may be in flight.
@@ -389,7 +471,7 @@ impl Sending {
 /// Sends the next parts of a replica, as many as its window allows.
 fn advance(turn: &mut Turn<'_>, serial: u32) {
     let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
-    let Cluster { parts, requests, links, .. } = &mut *turn.cluster;
+    let Cluster { parts, requests, links, backlog, .. } = &mut *turn.cluster;
     let Some(place) = parts.sending.iter().position(|sending| sending.serial == serial) else { return };
     let sending = &mut parts.sending[place];
     while sending.under_way < sending.window() {
@@ -402,8 +484,27 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
             parts.failed.extend(parts.sending.swap_remove(place).waiting);
             return;
         };
-        let is_first = sending.stage == Stage::Begins;
         parts.space.clear();
+        if let Some(mut cursor) = sending.catch_up {
+            let (base, is_read) =
+                (cursor.version, backlog.read(replica.key.whole_hash(), &mut cursor, PART_BYTES, &mut parts.space));
+            if !is_read || cursor.version > sending.version || links.fit(sending.node, parts.space.len()) != Fit::Fits {
+                sending.offers_count = 0;
+                sending.begin(&mut parts.serial, sending.version);
+                continue;
+            }
+            let is_last = cursor.version == sending.version;
+            (sending.catch_up, sending.stage) = (Some(cursor), if is_last { Stage::Ends } else { Stage::Goes });
+            let request =
+                Request::with_value(sending.link, Kind::Change, Value::Bytes(&parts.space), Purpose::Part(sending.serial));
+            let (replica, along) =
+                (Replica { version: cursor.version, ..replica }, sending.along.of_part(is_last, committed_through));
+            let request = request.replayed_if(is_last && sending.along.is_replayed);
+            requests.send(links, request, moment, |output| frame::write_change(base, &replica, along, output));
+            sending.under_way += 1;
+            continue;
+        }
+        let is_first = sending.stage == Stage::Begins;
         // The first part only asks whether the replica is wanted: its head carries most of its information.
         let bytes = if is_first { 0 } else { PART_BYTES };
         let is_last = !large.show_part(&mut sending.cursor, bytes, &mut parts.space) && !is_first;
@@ -417,19 +518,19 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
             Stage::Begins => Stage::Asks,
             stage => stage,
         };
-        let AlongAll { exempt, ref missing, is_tracked, is_replayed, uses } = sending.along;
-        let along = Along { exempt, missing, committed_through: (is_tracked && is_last).then_some(committed_through) };
-        let flags = PartFlags::FIRST.when(is_first) | PartFlags::LAST.with_uses(uses).when(is_last);
-        let request = Request::with_value(sending.link, Kind::Part, Value::Bytes(&parts.space), Purpose::Part(serial));
-        let request = request.with_flags(flags.bits()).replayed_if(is_replayed);
+        let along = sending.along.of_part(is_last, committed_through);
+        let first = PartFlags::FIRST | PartFlags::HAS_BACKLOG.when(sending.offers_count > 0);
+        let flags = first.when(is_first) | PartFlags::LAST.with_uses(sending.along.uses).when(is_last);
+        let request = Request::with_value(sending.link, Kind::Part, Value::Bytes(&parts.space), Purpose::Part(sending.serial));
+        let request = request.with_flags(flags.bits()).replayed_if(sending.along.is_replayed);
         requests.send(links, request, moment, |output| frame::write_part(large.packed_bytes(), &replica, along, output));
         sending.under_way += 1;
-        parts.space.clear();
-        parts.space.shrink_to(2 * PART_BYTES);
     }
+    parts.space.clear();
+    parts.space.shrink_to(2 * PART_BYTES);
 }
 
-/// Handles the response to a part. If it ends the transfer, returns the requests that waited for the replica.
+/// Handles the response to a part. Returns the requests whose wait it ends.
 ///
 /// # Errors
 /// The frame is malformed.
@@ -442,23 +543,30 @@ pub(in crate::cluster) fn on_answer(turn: &mut Turn<'_>, serial: u32, frame: &Fr
     match done {
         PutDone::Taken if sending.stage != Stage::Ends => sending.stage = Stage::Goes,
         PutDone::Taken if sending.under_way > 0 => {}
-        // The node has the version with which the transfer began, but not the later writes.
-        PutDone::Kept(kept) if kept < sending.version && sending.stage != Stage::Ends => {
-            let version = sending.version;
-            sending.begin(&mut parts.serial, version);
-        }
-        _ => return Ok(parts.sending.swap_remove(place).waiting),
+        PutDone::Kept(kept) if kept < sending.version => sending.begin_from(&mut parts.serial, kept),
+        // Another node has changed the base meanwhile.
+        PutDone::Lacks if sending.catch_up.is_some() => sending.begin(&mut parts.serial, sending.version),
+        PutDone::Busy | PutDone::Lacks => return Ok(abandon(turn.cluster, place)),
+        PutDone::Taken | PutDone::Kept(_) => return Ok(parts.sending.swap_remove(place).waiting),
     }
-    let serial = sending.serial;
+    let (serial, released) = (sending.serial, if done == PutDone::Taken { sending.release_writes() } else { Vec::new() });
     advance(turn, serial);
-    Ok(Vec::new())
+    Ok(released)
+}
+
+/// Ends a transfer that has failed. Returns the requests that waited for it.
+fn abandon(cluster: &mut Cluster, place: usize) -> Vec<Purpose> {
+    let sending = cluster.parts.sending.swap_remove(place);
+    if sending.lacks_acknowledged {
+        cluster.fewest_replicas = Some(0);
+    }
+    sending.waiting
 }
 
 /// Handles a part that was lost with its link. Returns the requests that waited for the replica.
 pub(in crate::cluster) fn on_lost(turn: &mut Turn<'_>, serial: u32) -> Vec<Purpose> {
-    let sending = &mut turn.cluster.parts.sending;
-    let place = sending.iter().position(|sending| sending.serial == serial);
-    place.map_or(Vec::new(), |place| sending.swap_remove(place).waiting)
+    let place = turn.cluster.parts.sending.iter().position(|sending| sending.serial == serial);
+    place.map_or(Vec::new(), |place| abandon(turn.cluster, place))
 }
 
 /// Takes the requests that waited for replicas that will not arrive.
@@ -471,3 +579,7 @@ const CHANGED_BYTES_MIN: usize = 5 << 10;
 /// Most parts of one replica in flight: 112 KiB. Enough for a round trip on a fast network, and too little to delay other
 /// requests.
 const PARTS_UNDER_WAY_MAX: u32 = 8;
+/// From this many bytes on, a collection's transfer would hold up its writes: 40 ms at 200 Mbit/s, and nine round trips.
+const LONG_BYTES_MIN: usize = 1 << 20;
+/// Most attempts to send only deltas. One fails if another node sends the same deltas meanwhile.
+const OFFERS_MAX: u8 = 3;

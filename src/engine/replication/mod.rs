@@ -606,6 +606,14 @@ impl Engine {
     }
 }
 
+/// The keys that the other side of a network split may be writing now.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Contested {
+    pub cached: bool,
+    /// Those that may not be evicted too.
+    pub kept: bool,
+}
+
 /// A walk over an index that may grow meanwhile. A line that is split off a line behind the cursor holds items
 /// that were visited already.
 #[derive(Clone, Debug, Default)]

@@ -125,6 +125,8 @@ flags! {
     struct DoneFlags {
         /// The sender's log takes no writes, and other nodes have replicas of its keys. Releases before 0.10.16 neither set nor read it.
         LOG_FAILED = 2,
+        /// The heartbeat has listed the sender as down, but another node treats it as up. Releases before 0.10.17 neither set nor read it.
+        UP_ELSEWHERE = 128,
     }
 
     /// Flags of a `Found`, beside its [`ReportFlags`].
@@ -147,6 +149,9 @@ flags! {
         FIRST = 1,
         /// This part completes the copy.
         LAST = 2,
+        /// With `FIRST`: the sender may have the changes since an older version, so a receiver with one answers `Kept`. Sent only with
+        /// `Feature::Backlog`.
+        HAS_BACKLOG = 4,
     }
 
     /// Flags of a `PutDone` or a `PutsDone`.

@@ -39,7 +39,7 @@ use crate::routing::ShardId;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::ReadsForPeers;
 use crate::runtime::os::sys;
-use crate::runtime::shared::outages::LinkError;
+use crate::runtime::shared::outages::{Cause, LinkError};
 use crate::runtime::shared::requests::MembersRequest;
 use crate::runtime::tls::nodes::Upgrade;
 use crate::runtime::tls::records::Records;
@@ -348,8 +348,8 @@ impl Peer {
 
     /// Handles a successful handshake.
     fn opened(&mut self, mut identity: Identity, setup: &PeerSetup, context: &mut Context) -> Result<(), String> {
-        // A stand-in adds a margin to any lead of a peer's clock. A lead that is only rounding, or the age of this turn's time, would
-        // let its writes in a split beat later ones of the other side.
+        // A stand-in follows the fastest clock. A lead that is only rounding, or the age of this turn's time, would let its writes in a
+        // split beat later ones of the other side.
         if !context.mesh.shared.clock.is_behind(Timestamp { unix_ms: identity.unix_ms }) {
             identity.unix_ms = identity.unix_ms.min(context.now.unix_ms);
         }
@@ -465,7 +465,7 @@ impl Peer {
                 .shared
                 .services
                 .outages
-                .handle_link_error(member, LinkError { cause: "refused", sentence: why.into() });
+                .handle_link_error(member, LinkError { cause: Cause::Refused, sentence: why.into() });
         }
         match (std::mem::replace(&mut self.side, Side::Ended), context.turn()) {
             (Side::Outbound(link), Some(mut turn)) => turn.handle_link_down(link, why),
@@ -595,7 +595,7 @@ pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ring
 /// Logs the outage of a member whose link the cluster has closed because that member is slow, or its log has failed.
 pub(in crate::runtime) fn log_probation(context: &Context, link: LinkId) {
     if let Some((member, symptom)) = member_at(context, link).zip(probation_cause(context, link)) {
-        let error = LinkError { cause: symptom.name(), sentence: symptom.sentence().into() };
+        let error = LinkError { cause: Cause::Unfit(symptom), sentence: symptom.sentence().into() };
         context.mesh.shared.services.outages.handle_link_error(member, error);
     }
 }

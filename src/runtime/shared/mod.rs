@@ -18,7 +18,7 @@
 pub(crate) mod backend;
 pub(super) mod disk_watermarks;
 pub(super) mod monitors;
-pub(super) mod outages;
+pub(crate) mod outages;
 mod pubsub_queue;
 pub(crate) mod refusals;
 pub(crate) mod requests;

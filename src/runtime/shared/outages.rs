@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 
+use crate::cluster::links::Symptom;
 use crate::logging::event;
 use crate::placement::NodeId;
 use crate::runtime::os::clock::unix_ms;
@@ -44,9 +45,27 @@ struct Outage {
 /// The reason why a member that answers counts as down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkError {
-    /// One word, for the label of a metric: `slow`, `disk` or `refused`.
-    pub cause: &'static str,
+    pub cause: Cause,
     pub sentence: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Unfit(Symptom),
+    Refused,
+}
+
+impl Cause {
+    pub const ALL: [Self; 3] = [Self::Unfit(Symptom::Late), Self::Unfit(Symptom::LogFailed), Self::Refused];
+
+    /// The label of a metric.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unfit(Symptom::Late) => "slow",
+            Self::Unfit(Symptom::LogFailed) => "disk",
+            Self::Refused => "refused",
+        }
+    }
 }
 
 impl Outages {

@@ -221,6 +221,10 @@ fn take_for_group(
     let Some(Serving { is_new_consumer, progress, times, repeated, unread, history }) = serving else {
         return Ok(Taken::Indexes(0..0));
     };
+    // An empty poll changes only its consumer's idle time. That must not outrank the entries of the other side of a split.
+    if !is_new_consumer && repeated.is_empty() && unread.is_empty() && work.keys.may_conflict(key) {
+        return Ok(if start == Start::Unread { Taken::Indexes(unread) } else { Taken::History(history) });
+    }
     let mut edit = Edit::open(work.keys, key)?;
     if request.claim_ms.is_some() {
         edit.rank_by_time(name);

@@ -203,8 +203,9 @@ fn a_replaced_write_that_is_forgotten_and_a_resolution_without_replicas_are_caug
 fn a_delete_of_a_key_or_its_record_wins_or_loses_like_a_write() {
     for (name, has_flash) in ["a", "b", "c", "d", "e", "f"].into_iter().flat_map(|name| [(name, false), (name, true)]) {
         let mut ring = Ring::with_flash(plan_of(vec![1, 2], 2, None), 1, has_flash);
-        let [early, late, covered] = ["early", "late", "covered"].map(|suffix| format!("{{{name}{suffix}}}:k"));
-        [&early, &late, &covered].iter().for_each(|key| _ = ring.say(0, &format!("SET {key} old")));
+        let [early, late, covered, outliving] =
+            ["early", "late", "covered", "outliving"].map(|suffix| format!("{{{name}{suffix}}}:k"));
+        [&early, &late, &covered, &outliving].iter().for_each(|key| _ = ring.say(0, &format!("SET {key} old")));
         ring.story.pause(1000);
         ring.split(&[
             (0, &format!("DEL {early}")),
@@ -213,12 +214,44 @@ fn a_delete_of_a_key_or_its_record_wins_or_loses_like_a_write() {
             (1, &format!("DEL {late}")),
             (0, &format!("SET {covered} new")),
             (1, &format!("RECORD DEL {name}covered")),
+            (0, &format!("RECORD DEL {name}outliving")),
+            (1, &format!("SET {outliving} new")),
             // The write before it spills.
             (0, "SET last 1"),
         ]);
-        let shown = [&early, &late, &covered].map(|key| ring.siblings(1, key));
-        assert_eq!(shown, ["string new none", "none string new", "none string new"], "{name}, {has_flash}");
+        let shown = [&early, &late, &covered, &outliving].map(|key| ring.siblings(1, key));
+        assert_eq!(shown, ["string new none", "none string new", "none string new", "string new none"], "{name}, {has_flash}");
         assert_eq!(ring.not_kept_count(), 0);
+    }
+}
+
+/// Symptom: an idle worker on one side of a split erased the entries of the other side. Cause: its empty poll noted the consumer's time,
+/// and so was the later write. Cure: it writes nothing while a node is down.
+#[test]
+fn an_empty_poll_is_no_write_in_a_split() {
+    for key in ["a", "b", "c", "d"] {
+        let mut ring = Ring::new(plan_of(vec![1, 2], 2, None), 1);
+        let poll = format!("XREADGROUP GROUP workers idle STREAMS {key} >");
+        assert_eq!(ring.say(0, &format!("XGROUP CREATE {key} workers $ MKSTREAM")), ["+OK"]);
+        ring.say(0, &poll);
+        ring.story.pause(1000);
+        cut(&mut ring.story.world, |node| node == 0);
+        for node in [1, 1, 0, 0] {
+            ring.say(node, &format!("EXISTS {key}"));
+        }
+        assert_eq!(ring.say(1, &format!("XADD {key} 1-1 job 1")), ["1-1"]);
+        ring.story.pause(100);
+        assert_eq!(ring.say(0, &poll), [""; 0]);
+        cut(&mut ring.story.world, |_| true);
+        ring.story.world.stir();
+        ring.story.pause(6000);
+        assert_eq!(ring.say(0, &format!("XLEN {key}")), [":1"], "{key}");
+        // In a calm ring, a poll shows that its consumer is alive.
+        ring.say(0, &poll);
+        ring.story.pause(6000);
+        ring.say(0, &poll);
+        let consumer = ring.say(0, &format!("XINFO CONSUMERS {key} workers"));
+        assert!(consumer[5][1..].parse::<u64>().unwrap() < 1000, "{consumer:?}");
     }
 }
 
@@ -266,6 +299,7 @@ fn a_split_in_three_keeps_two_losers() {
         ring.story.pause(8000);
         let shown = ring.siblings(0, key);
         assert!(["string v2 string v0 string v1", "string v2 string v1 string v0"].contains(&shown.as_str()), "{key}: {shown}");
+        assert_eq!(ring.not_kept_count(), 0, "{key}");
     }
 }
 

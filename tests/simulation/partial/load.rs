@@ -20,6 +20,13 @@ enum Action {
     CacheGet,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub enum Kind {
+    Kept,
+    Cached,
+    CachedInConflict,
+}
+
 struct Request {
     node: usize,
     action: Action,
@@ -51,6 +58,11 @@ impl Request {
 
     fn has_failed(&self) -> bool {
         self.reply.as_ref().is_none_or(|reply| reply.starts_with('-') || reply.starts_with("SERVER_ERROR"))
+    }
+
+    /// Whether two coordinators have written a cached key at once, as they may while the nodes take one back.
+    fn is_conflict(&self) -> bool {
+        self.action == Action::CacheSet && self.reply.as_ref().is_some_and(|reply| reply.ends_with("may have been executed"))
     }
 
     /// The counter's value in the reply.
@@ -137,12 +149,15 @@ impl Load {
     }
 
     /// The first failure among the requests that were sent or answered in a time. `must_succeed` is given their node, and whether
-    /// their key is kept.
-    pub fn failures(&self, time_ms: Range<u64>, must_succeed: impl Fn(usize, bool) -> bool) -> Option<String> {
+    /// their kind.
+    pub fn failures(&self, time_ms: Range<u64>, must_succeed: impl Fn(usize, Kind) -> bool) -> Option<String> {
         let is_judged = |request: &&Request| {
-            let is_kept = matches!(request.action, Action::Increment | Action::Read);
-            (time_ms.contains(&request.sent_ms) || time_ms.contains(&request.answered_ms))
-                && must_succeed(request.node, is_kept)
+            let kind = match request.action {
+                Action::Increment | Action::Read => Kind::Kept,
+                _ if request.is_conflict() => Kind::CachedInConflict,
+                _ => Kind::Cached,
+            };
+            (time_ms.contains(&request.sent_ms) || time_ms.contains(&request.answered_ms)) && must_succeed(request.node, kind)
         };
         let failed = self.requests.iter().filter(is_judged).find(|request| request.has_failed());
         failed.map(|request| format!("progress in {time_ms:?}: {}", describe(request)))

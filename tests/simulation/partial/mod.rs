@@ -4,9 +4,13 @@
 //!
 //! ```text
 //!   kept counters   no number is given twice; no acknowledged increment is lost; none reads as absent
-//!   progress        5 s after the fault began, the nodes that it does not concern fail no request
+//!   progress        from 5 s after the fault began, the nodes that it does not concern fail no request; after its end, only
+//!                   sets of cached keys that two coordinators write at once
 //!   caches          both sides of a split answer
 //! ```
+//!
+//! In a quarter of the rings, one node has the features of an older release. Without failure reports, it voids the first two invariants
+//! for all faults but a crash or a pause, as the manual says.
 //!
 //! Lives here: the faults, and the tests. Not here: the clients and the invariants (`load`).
 
@@ -14,8 +18,10 @@ mod load;
 
 use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::Mistake;
+use pbcache::peer::agreement::Feature;
 
-use self::load::Load;
+use self::load::{Kind, Load};
+use super::releases::builds::Build;
 use super::stories::plan_of;
 use super::world::{Plan, World};
 use super::{Random, seeds};
@@ -117,7 +123,10 @@ impl Fault {
 
 /// The invariants that a ring breaks under a fault.
 fn broken_by(fault: Fault, length_ms: u64, plan: Plan, seed: u64) -> Vec<String> {
-    let mut world = World::new(plan, seed);
+    broken_in(World::new(plan, seed), fault, length_ms)
+}
+
+fn broken_in(mut world: World, fault: Fault, length_ms: u64) -> Vec<String> {
     world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
     let mut load = Load::begin(&mut world);
     let start = world.now + 500 + world.random.below(200);
@@ -128,7 +137,14 @@ fn broken_by(fault: Fault, length_ms: u64, plan: Plan, seed: u64) -> Vec<String>
     load.run(&mut world, end + 9000);
     let mut broken = load.finish(&mut world);
     broken.extend(load.failures(start + 5000..end, |node, _| fault.spares(node)));
-    broken.extend(load.failures(start + 2000..end, |_, is_kept| !is_kept && matches!(fault, Fault::Split(_))));
+    broken.extend(
+        load.failures(end.max(start + 5000)..u64::MAX, |node, kind| fault.spares(node) && kind != Kind::CachedInConflict),
+    );
+    let has_reports = world.nodes.iter().all(|node| node.build.has(Feature::FailureReports));
+    if !has_reports && !matches!(fault, Fault::Crash | Fault::Pause) {
+        broken.retain(|sentence| !["counters", "presence", "progress"].iter().any(|law| sentence.starts_with(law)));
+    }
+    broken.extend(load.failures(start + 2000..end, |_, kind| kind != Kind::Kept && matches!(fault, Fault::Split(_))));
     broken.extend(load.failures(end + 8000..u64::MAX, |_, _| true));
     broken
 }
@@ -141,9 +157,15 @@ fn run(seed: u64) -> Vec<String> {
         (0..nodes_count).map(|_| if seed.is_multiple_of(2) { 0 } else { random.below(10_000) as i64 - 5000 }).collect();
     let plan = Plan { skew_ms, ..plan_of(cores, 2 + usize::from(random.below(4) == 0), None) };
     let (fault, length_ms) = (Fault::draw(&mut random, nodes_count), [600, 1000, 3000, 7000, 7000][random.below(5) as usize]);
-    let name =
-        format!("SIMULATION_SEED={seed}: {fault:?} for {length_ms} ms, cores {:?}, {} replicas", plan.cores, plan.redundancy);
-    broken_by(fault, length_ms, plan, seed).into_iter().take(2).map(|sentence| format!("{name}: {sentence}")).collect()
+    let lacking = [Feature::FailureReports, Feature::Backlog].get(random.below(8) as usize).copied();
+    let (mut builds, older) = (vec![Build::current(1 << 20); nodes_count], random.below(nodes_count as u64) as usize);
+    lacking.into_iter().for_each(|feature| builds[older] = Build::before(feature));
+    let name = format!(
+        "SIMULATION_SEED={seed}: {fault:?} for {length_ms} ms, cores {:?}, {} replicas, node {older} lacks {lacking:?}",
+        plan.cores, plan.redundancy
+    );
+    let broken = broken_in(World::of_builds(plan, builds, seed), fault, length_ms);
+    broken.into_iter().take(2).map(|sentence| format!("{name}: {sentence}")).collect()
 }
 
 /// The fault must break no invariant, and with the injected mistake the one that begins with `invariant`.
@@ -189,6 +211,16 @@ fn one_broken_link_makes_no_second_coordinator() {
 #[test]
 fn a_ring_whose_nodes_are_all_far_apart_keeps_working() {
     assert_eq!(broken_by(Fault::Distance(150), 9000, plan_of(vec![2; 3], 2, None), 1), [""; 0]);
+}
+
+/// Symptom: when a node had recovered from a round trip of 450 ms, healthy nodes refused its kept keys for 5 s. Cause: some links to it had
+/// timed out and came back at once, while others served their probation. Cure: a trial is short if another node treats the peer as up.
+#[test]
+#[ignore = "slow"]
+fn the_nodes_take_a_slow_one_back_together() {
+    for (seed, cores) in [(41_000_276, vec![3, 2, 1]), (41_000_134, vec![1, 1, 1, 2, 3]), (41_000_390, vec![3, 3, 3, 2])] {
+        assert_eq!(broken_by(Fault::Slow(450), 7000, plan_of(cores, 2, None), seed), [""; 0]);
+    }
 }
 
 #[test]

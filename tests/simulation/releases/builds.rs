@@ -38,6 +38,13 @@ impl Build {
         Self::offering(types::built_in(), item_bytes_max)
     }
 
+    /// This release without a feature and all later ones.
+    pub fn before(feature: Feature) -> Self {
+        let mut offer = Offer::new(types::built_in(), frame::value_bytes_max(1 << 20));
+        offer.features &= (1 << feature as u8) - 1;
+        Self { offer: Some(Arc::new(offer)), ..Self::current(1 << 20) }
+    }
+
     /// Release 0.1.0.
     pub fn of_protocol_6(item_bytes_max: u32) -> Self {
         static REGISTRY: LazyLock<Registry> =
@@ -57,6 +64,10 @@ impl Build {
             registry_of([novel, Spec { arity: -2, ..spec_of("hlen") }].into_iter().chain(others))
         });
         Self::offering(&REGISTRY, item_bytes_max)
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.offer.as_ref().is_some_and(|offer| offer.features & 1 << feature as u8 != 0)
     }
 
     /// Whether it holds keys for commands on several of them.

@@ -200,24 +200,33 @@ fn a_write_whose_copies_never_left_reaches_the_other_owners() {
 /// stand-in's clock was behind, so that write won at the return. Cure: a stand-in's versions begin at the time of the fastest clock.
 #[test]
 fn a_write_that_nobody_has_heard_of_loses_to_those_of_a_stand_in_with_a_slow_clock() {
-    is_caught(Mistake::LeadIgnored, |mistake| after_an_unheard_write(mistake, 0));
+    is_caught(Mistake::LeadIgnored, |mistake| after_an_unheard_write(mistake, 0, 0));
 }
 
 /// Symptom: the same, when the crash was noticed within 3 ms. Cause: the handshake had taken longer than that, so it showed the fastest
-/// clock too slow. Cure: a margin.
+/// clock too slow. Cure: the stand-in's versions advance while it waits for the end of the lease.
 #[test]
 fn a_stand_in_allows_for_a_clock_that_is_further_ahead_than_its_handshake_showed() {
-    assert_eq!(after_an_unheard_write(None, 80).as_deref(), Some("new"));
+    assert_eq!(after_an_unheard_write(None, 0, 80).as_deref(), Some("new"));
+}
+
+/// Symptom: the same, when the clock had gained more than 100 ms since the links were made. Cure: heartbeats carry the time.
+#[test]
+fn a_stand_in_knows_of_a_clock_that_has_drifted_since_its_handshake() {
+    assert_eq!(after_an_unheard_write(None, 5000, 0).as_deref(), Some("new"));
 }
 
 /// An owner with a fast clock logs `old` and loses its power; its stand-in acknowledges `new`. Returns the value in the end.
-fn after_an_unheard_write(mistake: Option<Mistake>, drift_ms: i64) -> Option<String> {
+/// That clock gains `drift_ms` before the last heartbeats, and `unseen_ms` after them.
+fn after_an_unheard_write(mistake: Option<Mistake>, drift_ms: i64, unseen_ms: i64) -> Option<String> {
     let mut plan = plan_of(vec![1; 3], 2, mistake);
     let owners = World::new(plan.clone(), 1).owners_of("k");
     plan.skew_ms[owners[0]] = 20_000;
     let (mut story, _) = Story::on_disks(plan, Syncing::Always);
-    story.ask(owners[0], "get k\r\n");
     story.world.nodes[owners[0]].skew_ms += drift_ms;
+    story.ask(owners[0], "get k\r\n");
+    story.pause(150);
+    story.world.nodes[owners[0]].skew_ms += unseen_ms;
     story.world.request(owners[0], 0, (0, 0), 0, b"set k 0 0 3\r\nold\r\n");
     story.world.connections.iter_mut().filter(|it| it.from.0 == owners[0]).for_each(|it| it.lost = true);
     let folder = story.world.cut_power(owners[0]);
@@ -320,6 +329,48 @@ fn a_backup_brings_back_no_value_whose_successor_has_expired() {
         story.pause(1500);
         story.world.start_from(owners[1], backup);
         assert_eq!(story.outcome(owners[1]), None, "{life_s} s");
+    }
+}
+
+/// Symptom: a member that was restored from an old backup brought back some kept values whose successors had expired. Causes: it offered
+/// the last writes before its backup to the others, and served and repaired old values until its purge. Cure: the owners reject its
+/// versions that they have seen settle, and answer its fetches with tombstones.
+#[test]
+fn a_backup_brings_back_neither_its_last_writes_nor_the_values_that_clients_read() {
+    for (is_read, cores) in [(false, 1), (true, 1), (false, 2), (true, 2)] {
+        let mut story = Story::of_world(World::new(plan_of(vec![cores; 3], 2, None), 1));
+        story.world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
+        story.world.outfit.syncing = vec![Some(Syncing::Always); 3];
+        (0..3).for_each(|node| story.world.furnish(node));
+        let keys: Vec<String> = (0..60).map(|number| format!("k{number}")).collect();
+        keys.iter().for_each(|key| story.set(1, key, "old"));
+        story.pause(if is_read { 3000 } else { 0 });
+        let backup = story.folder(0);
+        keys.iter().for_each(|key| assert_eq!(story.ask(1, &format!("set {key} 0 15 3\r\nnew\r\n")), "STORED"));
+        for _ in 0..80 {
+            story.world.stir();
+            story.pause(500);
+        }
+        // An expired item that is still in memory would become a tombstone.
+        let now = story.world.clock(0);
+        for core in story.world.nodes.iter_mut().flat_map(|node| &mut node.cores) {
+            assert!(keys.iter().all(|key| core.engine.copy_of(&Key::new(key.as_bytes()), now).is_none()));
+        }
+        story.world.crash(0);
+        story.world.lag_ms = vec![vec![5; 3]; 3];
+        story.world.start_from(0, backup);
+        for (number, key) in keys.iter().enumerate().filter(|_| is_read) {
+            story.world.request(0, 0, (1, 0), number as u32, format!("get {key}\r\n").as_bytes());
+        }
+        let end = story.world.now + 10_000;
+        while story.world.step(end) {
+            assert!(
+                story.world.answers.drain(..).all(|(.., reply)| !reply.starts_with(b"VALUE")),
+                "{cores} cores: a stale read"
+            );
+        }
+        let back: Vec<_> = keys.iter().filter(|key| story.ask(1, &format!("get {key}\r\n")) != "END").collect();
+        assert!(back.is_empty(), "{is_read}, {cores} cores: {back:?}");
     }
 }
 

@@ -29,8 +29,8 @@ fn missing(story: &mut Story) -> Vec<usize> {
     (0..HOT_COUNT).filter(|&number| !story.ask(0, &commands(number)[1]).ends_with('h')).collect()
 }
 
-/// The number of hot keys that the death of a node costs. Keys that are hot from the start enter the main queue unexamined.
-fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
+/// A full ring that has all hot keys. Keys that are hot from the start enter the main queue unexamined.
+fn full_ring(first_hot_round: usize, mistake: Option<Mistake>) -> Story {
     let mut story = Story::of_plan(Plan { memory_bytes: 6 << 20, ..plan_of(vec![1; 3], 2, mistake) });
     let page = "p".repeat(3000);
     for round in 0..first_hot_round + 40 {
@@ -43,6 +43,12 @@ fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
         }
     }
     assert_eq!(missing(&mut story), [0; 0]);
+    story
+}
+
+/// The number of hot keys that the death of a node costs.
+fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
+    let mut story = full_ring(first_hot_round, mistake);
     story.world.crash(2);
     story.pause(2000);
     missing(&mut story).len()
@@ -53,4 +59,19 @@ fn the_replicas_of_a_full_cache_hold_what_is_read() {
     let counts =
         [(0, None), (40, None), (40, Some(Mistake::UsesUnreported))].map(|(round, mistake)| lost_count(round, mistake));
     assert!(counts[0].max(counts[1]) <= HOT_COUNT / 50 && counts[2] > HOT_COUNT / 10, "{counts:?} of {HOT_COUNT}");
+}
+
+/// Each node starts empty, and gets its keys back from the others before the next one goes. Nobody stores a hot key again.
+#[test]
+fn a_rolling_restart_keeps_the_hot_keys() {
+    let mut story = full_ring(40, None);
+    for node in 0..3 {
+        story.world.crash(node);
+        story.pause(1000);
+        story.world.restart(node);
+        story.world.stir();
+        story.pause(10_000);
+    }
+    let lost = missing(&mut story);
+    assert!(lost.len() <= HOT_COUNT / 50, "{lost:?} of {HOT_COUNT}");
 }

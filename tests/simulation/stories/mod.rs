@@ -8,6 +8,7 @@ pub(crate) mod coordinators;
 mod flushes;
 mod hot_keys;
 mod kept;
+mod long_lists;
 mod moved;
 mod shared_links;
 

@@ -25,6 +25,7 @@ use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Larg
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::engine::Engine;
 use crate::engine::flash::{self, Fetch};
+use crate::engine::replication::Contested;
 use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
 use crate::key::{Key, KeyBuffer, NAME_REFUSED};
@@ -861,6 +862,11 @@ impl Keys for Here<'_> {
 
     fn refuses_field_expiry(&self) -> bool {
         self.engine.refuses_field_expiry
+    }
+
+    fn may_conflict(&self, name: &[u8]) -> bool {
+        let Contested { cached, kept } = self.engine.contested;
+        cached && (kept || self.key(name, &mut KeyBuffer::new()).is_some_and(|key| !self.engine.is_precious(&key)))
     }
 
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {

@@ -22,6 +22,7 @@ use crate::node::ring::statistics as ring;
 use crate::node::start::host;
 use crate::node::statistics::{Facts, peer_total};
 use crate::node::users::figures::Counts;
+use crate::runtime::shared::outages::Cause;
 use crate::runtime::shared::stats::Snapshot;
 
 use Kind::{Counter, Gauge};
@@ -166,9 +167,9 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
         let labels = || vec![("node", view.id_of(peer).as_str().to_string())];
         let is_away = total.links_up == 0 && total.links_away > 0;
         let fault = facts.shared.services.outages.error_of(view.id_of(peer)).map(|error| error.cause);
-        for cause in ["slow", "disk", "refused"] {
+        for cause in Cause::ALL {
             let help = "1 while this node counts as down for this cause, although it has answered";
-            let labels = [labels(), vec![("cause", cause.into())]].concat();
+            let labels = [labels(), vec![("cause", cause.name().into())]].concat();
             families.put("pbcache_peer_fault", Gauge, help, labels, u64::from(fault == Some(cause)));
         }
         let mut gauge = |name: &str, help: &str, value: Value| families.put(name, Gauge, help, labels(), value);
