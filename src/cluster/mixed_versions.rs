@@ -94,8 +94,8 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     turn.engine.limit_items(item_bytes_max);
     let Cluster { links, view, .. } = &*turn.cluster;
     let lacks = |node, command| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command(command));
-    turn.engine.refuses_streams = links.others().any(|node| lacks(node, "xadd"));
-    turn.engine.refuses_field_expiry = links.others().any(|node| lacks(node, "hexpire"));
+    turn.engine.peers.refuses_streams = links.others().any(|node| lacks(node, "xadd"));
+    turn.engine.peers.refuses_field_expiry = links.others().any(|node| lacks(node, "hexpire"));
 }
 
 /// Asks a node whether it accepts an item of this length.

@@ -247,11 +247,7 @@ pub struct Engine {
     reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
     has_long: bool,
-    /// Another node of the ring could not keep the copy of a stream.
-    pub(crate) refuses_streams: bool,
-    /// Another node of the ring could not keep the copy of a hash whose fields expire.
-    pub(crate) refuses_field_expiry: bool,
-    pub(crate) contested: Contested,
+    pub(crate) peers: replication::Peers,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -420,9 +416,7 @@ impl Engine {
             unsaved: None,
             reaping: None,
             has_long: false,
-            refuses_streams: false,
-            refuses_field_expiry: false,
-            contested: Contested::default(),
+            peers: replication::Peers::default(),
             statistics: Statistics::default(),
         }
     }

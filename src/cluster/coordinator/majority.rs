@@ -55,7 +55,7 @@ pub(in crate::cluster) fn note_contested(turn: &mut Turn<'_>) {
     let may_be_split =
         links.lost_nodes().any(|node| !links.has_ended(node) && links.overlapping(node).any(|link| links.is_given_up(link)));
     let serves_kept = !is_in_force(turn.cluster) || turn.cluster.splits.report.keeps_any();
-    turn.engine.contested = Contested { cached: may_be_split, kept: may_be_split && serves_kept };
+    turn.engine.peers.contested = Contested { cached: may_be_split, kept: may_be_split && serves_kept };
 }
 
 /// Judges a command on a key to which the rules apply. Its peers have been read.

@@ -606,6 +606,16 @@ impl Engine {
     }
 }
 
+/// The facts about the other nodes of a ring that commands must respect.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    /// Another node could not keep the replica of a stream.
+    pub refuses_streams: bool,
+    /// Another node could not keep the replica of a hash whose fields expire.
+    pub refuses_field_expiry: bool,
+    pub contested: Contested,
+}
+
 /// The keys that the other side of a network split may be writing now.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Contested {

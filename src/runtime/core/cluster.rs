@@ -217,7 +217,7 @@ impl Core {
 
     /// Tells the transaction thread whether fields may get deadlines. It writes keys back to nodes that cannot refuse the type.
     fn share_refusal(&mut self) {
-        let refuses = self.context.shard.engine.refuses_field_expiry;
+        let refuses = self.context.shard.engine.peers.refuses_field_expiry;
         if std::mem::replace(&mut self.bridge.refuses_field_expiry, refuses) != refuses {
             let refusals = &self.shared().services.field_expiry_refusals;
             _ = if refuses { refusals.fetch_add(1, Relaxed) } else { refusals.fetch_sub(1, Relaxed) };

@@ -400,7 +400,7 @@ impl Here<'_> {
     /// Whether a key would become a hash with deadlines that another node cannot keep. A structure that was taken or lent returns.
     #[cold]
     fn is_first_of_refused_kind(&mut self, name: &[u8]) -> bool {
-        self.engine.refuses_field_expiry
+        self.engine.peers.refuses_field_expiry
             && !self.is_returned
             && self.glance(name).is_none_or(|stored| stored.kind != Kind::EXPIRING_HASH)
     }
@@ -612,7 +612,7 @@ impl Keys for Here<'_> {
         {
             return Err(Fault::Line(flash::UNREADABLE));
         }
-        if put.kind == Kind::STREAM && self.engine.refuses_streams {
+        if put.kind == Kind::STREAM && self.engine.peers.refuses_streams {
             return Err(crate::call::STREAMS_NOT_SHARED);
         }
         if put.kind == Kind::EXPIRING_HASH && self.is_first_of_refused_kind(name) {
@@ -647,7 +647,7 @@ impl Keys for Here<'_> {
 
     fn take(&mut self, name: &[u8]) -> Option<Box<dyn Large>> {
         let location = self.locate_again(name)?.found.location;
-        if self.engine.refuses_streams && self.engine.log.record(location).typing().kind == Kind::STREAM {
+        if self.engine.peers.refuses_streams && self.engine.log.record(location).typing().kind == Kind::STREAM {
             return None;
         }
         self.engine.log.take_large(location)
@@ -861,11 +861,11 @@ impl Keys for Here<'_> {
     }
 
     fn refuses_field_expiry(&self) -> bool {
-        self.engine.refuses_field_expiry
+        self.engine.peers.refuses_field_expiry
     }
 
     fn may_conflict(&self, name: &[u8]) -> bool {
-        let Contested { cached, kept } = self.engine.contested;
+        let Contested { cached, kept } = self.engine.peers.contested;
         cached && (kept || self.key(name, &mut KeyBuffer::new()).is_some_and(|key| !self.engine.is_precious(&key)))
     }
 

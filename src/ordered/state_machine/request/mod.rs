@@ -227,7 +227,7 @@ fn lead(machine: &mut Machine, (body, command): (&Body<'_>, &Command<'_>), setti
         let error = if host.is_disk_short { Error::Line(DISK_FAILED) } else { Error::OutOfMemory };
         return body.refuse(error, &mut host.scratch);
     }
-    machine.engine.refuses_field_expiry = host.refuses_field_expiry;
+    machine.engine.peers.refuses_field_expiry = host.refuses_field_expiry;
     let live_bytes_max = machine.engine.live_bytes() + host.memory.spare_bytes() as u64;
     machine.engine.confine(body.home.map(|home| Confinement { home, room, live_bytes_max, spent_ms: 0, is_broken: false }));
     let (answer, miss) = run(&mut machine.engine, (body, command), now, &mut host.scratch);
