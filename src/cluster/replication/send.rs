@@ -244,26 +244,20 @@ fn send_at_once(
     if let Some(sending) = same.filter(|sending| sending.version == version || sending.stage != Stage::Ends) {
         sending.waiting.push(purpose);
         sending.along.add(&to);
-        if sending.version == version {
-            return Some(version);
-        }
         let (base, changes) = changes.unwrap_or_default();
-        if base == sending.version && sending.catch_up.is_some() {
-            // The delta follows the others from the backlog.
+        if sending.version == version || (base == sending.version && sending.catch_up.is_some()) {
+            // In a transfer of deltas, this one follows the others from the backlog.
             sending.version = version;
-            return Some(version);
-        }
-        if base == sending.version && sending.stage != Stage::Begins {
+        } else if base == sending.version && sending.stage != Stage::Begins {
             large.follow(&mut sending.cursor, changes);
             (sending.version, sending.under_way) = (version, sending.under_way + 1);
-            let (link, serial) = (sending.link, sending.serial);
-            let request = Request::with_value(link, Kind::Part, Value::Bytes(changes), Purpose::Part(serial));
+            let request = Request::with_value(sending.link, Kind::Part, Value::Bytes(changes), Purpose::Part(sending.serial));
             turn.cluster.send(request, moment, |output| frame::write_part(bytes, &replica, Along::default(), output));
-            return Some(version);
+        } else {
+            sending.begin(&mut parts.serial, version);
+            let serial = sending.serial;
+            advance(turn, serial);
         }
-        sending.begin(&mut parts.serial, version);
-        let serial = sending.serial;
-        advance(turn, serial);
         return Some(version);
     }
     match changes {
@@ -407,7 +401,8 @@ struct Whole {
 fn begin(turn: &mut Turn<'_>, key: &Key<'_>, to: Destination<'_>, Whole { version, bytes }: Whole, purpose: Purpose) {
     let is_known = turn.cluster.links.agreement(to.node).is_some_and(|agreement| agreement.has(Feature::Backlog));
     let has_backlog = is_known && bytes >= LONG_BYTES_MIN && !turn.cluster.backlog.is_empty();
-    let is_in_background = bytes >= LONG_BYTES_MIN && !turn.keeps(to.node, key.hash);
+    // After a failed transfer, writes wait again: otherwise they would be acknowledged for ever beside a stand-in that is full.
+    let is_in_background = bytes >= LONG_BYTES_MIN && !turn.keeps(to.node, key.hash) && turn.cluster.fewest_replicas != Some(0);
     let parts = &mut turn.cluster.parts;
     let mut sending = Sending {
         serial: 0,
@@ -510,7 +505,7 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
         let is_last = !large.show_part(&mut sending.cursor, bytes, &mut parts.space) && !is_first;
         let fit = links.fit(sending.node, parts.space.len());
         if fit != Fit::Fits {
-            let Sending { node, link, key, version, waiting, .. } = parts.sending.swap_remove(place);
+            let Sending { node, link, key, version, waiting, .. } = abandon(turn.cluster, place);
             return withhold(turn, (&Key::new(&key), version), &Destination::new(node, link, Along::default()), fit, waiting);
         }
         sending.stage = match sending.stage {
@@ -546,7 +541,7 @@ pub(in crate::cluster) fn on_answer(turn: &mut Turn<'_>, serial: u32, frame: &Fr
         PutDone::Kept(kept) if kept < sending.version => sending.begin_from(&mut parts.serial, kept),
         // Another node has changed the base meanwhile.
         PutDone::Lacks if sending.catch_up.is_some() => sending.begin(&mut parts.serial, sending.version),
-        PutDone::Busy | PutDone::Lacks => return Ok(abandon(turn.cluster, place)),
+        PutDone::Busy | PutDone::Lacks => return Ok(abandon(turn.cluster, place).waiting),
         PutDone::Taken | PutDone::Kept(_) => return Ok(parts.sending.swap_remove(place).waiting),
     }
     let (serial, released) = (sending.serial, if done == PutDone::Taken { sending.release_writes() } else { Vec::new() });
@@ -554,19 +549,19 @@ pub(in crate::cluster) fn on_answer(turn: &mut Turn<'_>, serial: u32, frame: &Fr
     Ok(released)
 }
 
-/// Ends a transfer that has failed. Returns the requests that waited for it.
-fn abandon(cluster: &mut Cluster, place: usize) -> Vec<Purpose> {
+/// Removes a transfer that has failed.
+fn abandon(cluster: &mut Cluster, place: usize) -> Sending {
     let sending = cluster.parts.sending.swap_remove(place);
     if sending.lacks_acknowledged {
         cluster.fewest_replicas = Some(0);
     }
-    sending.waiting
+    sending
 }
 
 /// Handles a part that was lost with its link. Returns the requests that waited for the replica.
 pub(in crate::cluster) fn on_lost(turn: &mut Turn<'_>, serial: u32) -> Vec<Purpose> {
     let place = turn.cluster.parts.sending.iter().position(|sending| sending.serial == serial);
-    place.map_or(Vec::new(), |place| abandon(turn.cluster, place))
+    place.map_or(Vec::new(), |place| abandon(turn.cluster, place).waiting)
 }
 
 /// Takes the requests that waited for replicas that will not arrive.

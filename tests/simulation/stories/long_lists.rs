@@ -102,3 +102,16 @@ fn the_stand_in_has_every_push_once_its_transfer_has_ended() {
     scene.story.pause(2000);
     assert!(scene.list_at(scene.third) == scene.list_at(scene.owners[1]));
 }
+
+/// A transfer in the background that always fails must not pass for a replica.
+#[test]
+fn pushes_wait_for_the_stand_in_again_after_its_transfer_has_failed() {
+    let mut scene = Scene::begin(Build::current(1 << 20), 1 << 20);
+    scene.story.world.crash(scene.owners[0]);
+    scene.story.pause(50);
+    assert!(scene.push(400) < PUSH_MS_MAX);
+    scene.story.world.break_links(scene.owners[1], scene.third);
+    scene.story.pause(200);
+    assert!(scene.push(400) > PUSH_MS_MAX);
+    assert!(scene.list_at(scene.third) == scene.list_at(scene.owners[1]));
+}
