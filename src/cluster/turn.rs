@@ -461,6 +461,7 @@ impl Turn<'_> {
         sync_acks::release(self);
         invalidation::collect(self, None);
         handoff::pace(self);
+        self.cluster.operations.end_turn();
         if self.at < self.cluster.ticked_at + TICK_MS {
             return;
         }
@@ -476,7 +477,7 @@ impl Turn<'_> {
             self.cluster.links.forgive_silence(passed_ms - STOOD_STILL_MS / 2, self.at);
         }
         (self.cluster.ticked_at, self.cluster.latest_time) = (self.at, self.cluster.latest_time.max(self.now));
-        self.cluster.operations.adapt_to(passed_ms);
+        self.adapt_window(passed_ms);
         for link in self.cluster.links.timed_out(self.at) {
             if !self.cluster.links.is_draining(link) {
                 self.cluster.links.hang_up(link);
@@ -519,6 +520,15 @@ impl Turn<'_> {
         conflicts::delivery::tick(self);
         watermark::tick(self);
         hint_log::tick(self);
+    }
+
+    /// Adapts the window of this core's clients to the time since the last tick.
+    fn adapt_window(&mut self, passed_ms: u64) {
+        self.cluster.operations.adapt_to(passed_ms);
+        if self.cluster.operations.is_loaded() {
+            // A core that only forwards would send no heartbeats, and see no queue.
+            self.cluster.active_now(self.at);
+        }
     }
 
     /// The batches that this core is to give to upstreams now. Once a turn, on a node with an upstream that takes writes.

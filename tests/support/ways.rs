@@ -27,6 +27,8 @@ const PIECE_BYTES: usize = 64 << 10;
 struct Condition {
     cut: bool,
     delay: Duration,
+    /// The rate of each connection, if it is limited.
+    bytes_per_ms: Option<usize>,
     /// Nothing will pass any more: the threads are to end.
     over: bool,
 }
@@ -39,10 +41,16 @@ struct Way {
 }
 
 impl Way {
-    /// Waits until bytes may pass. False if they never will.
-    fn pass(&self) -> bool {
+    /// The most bytes that pass at once.
+    fn piece_bytes(&self) -> usize {
+        self.condition.lock().unwrap().bytes_per_ms.map_or(PIECE_BYTES, |rate| PIECE_BYTES.min(10 * rate))
+    }
+
+    /// Waits until so many bytes may pass. False if they never will.
+    fn pass(&self, bytes: usize) -> bool {
         let condition = self.condition.lock().unwrap();
-        let delay = condition.delay;
+        let delay =
+            condition.delay + Duration::from_micros(condition.bytes_per_ms.map_or(0, |rate| 1000 * bytes / rate) as u64);
         drop(condition);
         if !delay.is_zero() {
             std::thread::sleep(delay);
@@ -127,6 +135,11 @@ impl Ways {
         self.way(from, to).change(|condition| condition.delay = delay);
     }
 
+    /// Limits the rate of each connection from one node to another.
+    pub fn narrow(&self, from: usize, to: usize, bytes_per_ms: usize) {
+        self.way(from, to).change(|condition| condition.bytes_per_ms = Some(bytes_per_ms));
+    }
+
     /// Ends all connections between two nodes.
     pub fn end(&self, from: usize, to: usize) {
         let between = |proxy: &&Proxy| [(from, to), (to, from)].contains(&(proxy.from, proxy.to));
@@ -198,8 +211,8 @@ fn join(near: TcpStream, far: TcpStream, (there, back): (&Arc<Way>, &Arc<Way>), 
 fn copy(mut source: &TcpStream, mut target: &TcpStream, way: &Way) {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
-        let count = source.read(&mut piece).unwrap_or(0);
-        if !way.pass() || count == 0 || target.write_all(&piece[..count]).is_err() {
+        let count = source.read(&mut piece[..way.piece_bytes()]).unwrap_or(0);
+        if !way.pass(count) || count == 0 || target.write_all(&piece[..count]).is_err() {
             return;
         }
     }

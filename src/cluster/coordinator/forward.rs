@@ -57,7 +57,8 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
     if turn.cluster.links.is_draining(link) {
         return turn.cluster.operations.park(id);
     }
-    let has_room = turn.cluster.requests.has_room(&turn.cluster.links, link) && !turn.cluster.operations.has_stalled_on(link);
+    let Cluster { operations, links, requests, .. } = &*turn.cluster;
+    let has_room = requests.takes_command(links, link, operations.window()) && !operations.has_stalled_on(link);
     // A lock holder ignores the window: the requests that fill it may be waiting for its lock.
     if !has_claim && !has_room {
         return turn.cluster.operations.stall(id, Some(link));
@@ -102,7 +103,9 @@ pub(super) fn send_plain(
 ) -> bool {
     let moment = turn.moment();
     let Cluster { operations, links, requests, figures, .. } = &mut *turn.cluster;
-    let is_open = links.link(link).state == LinkState::Up && requests.has_room(links, link) && !operations.has_stalled_on(link);
+    let is_open = links.link(link).state == LinkState::Up
+        && requests.takes_command(links, link, operations.window())
+        && !operations.has_stalled_on(link);
     let is_understood = !matches!(command.verb, Verb::Call(_)) || links.other_tables(link).is_none();
     if !(is_open && is_understood && (command.verb.effect() == Effect::Pure || links.may_execute(link, moment.at))) {
         return false;

@@ -80,6 +80,13 @@ pub(in crate::cluster) fn respond(
             heartbeat::note_reports(turn, link, frame, &in_flight.purpose, in_flight.sent_at);
             unfit = score_heartbeat(turn, link, frame, &in_flight);
         }
+        // A full link carries no heartbeats, but its commands come back as late. On another link they may have waited for a lock.
+        if frame.head.kind == Kind::Refused
+            && turn.cluster.links.link(link).outstanding > limits::PEER_WINDOW / 2
+            && turn.cluster.links.is_late(link, in_flight.sent_at, turn.at)
+        {
+            turn.cluster.operations.on_congestion();
+        }
         dispatch(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
     }
     if may_coordinate || (was_full && !turn.cluster.requests.is_full()) {
@@ -87,6 +94,7 @@ pub(in crate::cluster) fn respond(
     } else if turn.cluster.operations.has_stalled_on(link)
         && !turn.cluster.requests.is_full()
         && turn.cluster.links.link(link).outstanding <= limits::PEER_WINDOW / 2
+        && turn.cluster.links.commands_count(link) <= turn.cluster.operations.window() / 2
     {
         retry_stalled(turn, Some(link));
     }
@@ -98,6 +106,9 @@ fn score_heartbeat(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, in_flig
     let is_scored = matches!(in_flight.purpose, Purpose::Sync) && turn.cluster.links.link(link).state == LinkState::Up;
     if !is_scored || planted!(turn.cluster.options, SlowPeerAwaited) {
         return None;
+    }
+    if turn.cluster.links.is_congested(link, in_flight.sent_at, turn.at, turn.cluster.operations.may_cause_queue()) {
+        turn.cluster.operations.on_congestion();
     }
     let symptom = heartbeat::symptom_of(turn, link, frame, in_flight.sent_at);
     if symptom.is_some() && turn.cluster.operations() > 0 {
@@ -335,7 +346,7 @@ fn retry_stalled(turn: &mut Turn<'_>, link: Option<LinkId>) {
     let mut stalled = turn.cluster.operations.take_stalled(link);
     stalled.retain(|entry| match link {
         Some(link) if entry.link.is_some_and(|own| own != link) => true,
-        Some(link) if !turn.cluster.requests.has_room(&turn.cluster.links, link) => {
+        Some(link) if !turn.cluster.requests.takes_command(&turn.cluster.links, link, turn.cluster.operations.window()) => {
             turn.cluster.operations.note_full(entry.link);
             true
         }

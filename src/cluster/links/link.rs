@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use super::congestion::Congestion;
 use super::probation::Health;
 use super::{LinkState, SendBuffer};
 use crate::cluster::view::PeerId;
@@ -63,6 +64,7 @@ pub(super) struct Activity {
     pub up_at: Monotonic,
     pub short_lives: u32,
     pub health: Health,
+    pub congestion: Congestion,
 }
 
 /// The reason to think that a node is there although a link to it is away.
@@ -131,6 +133,7 @@ impl Activity {
             up_at: Monotonic::LONG_AGO,
             short_lives: 0,
             health: Health::default(),
+            congestion: Congestion::default(),
         })
     }
 

@@ -13,6 +13,7 @@
 //!   state         the states above              link       the fields and timers of one link
 //!   send_buffer   the unsent frames of a link   capacity   the longest value that a node accepts
 //!   transfer      the time for a long value     probation  peers that are up, but slow or without a log
+//!   congestion    the queue of requests on a link
 //! ```
 //!
 //! Only this module decides whether a node is reachable, and that never changes the ownership of keys. A node that makes contact
@@ -26,6 +27,7 @@
 //! leases (`leases`), sockets.
 
 mod capacity;
+mod congestion;
 mod link;
 mod probation;
 mod send_buffer;
@@ -48,6 +50,7 @@ use crate::time::Monotonic;
 use crate::{key, limits};
 
 pub(super) use self::capacity::{Capacity, Fit};
+use self::congestion::Congestion;
 pub use self::link::Link;
 use self::link::{Activity, Sign};
 use self::probation::Health;
@@ -755,7 +758,7 @@ impl Links {
         }
         target.backoff_ms = (2 * target.backoff_ms).clamp(limits::PEER_BACKOFF_MS_MIN, target.health.backoff_ms_max());
         target.health.on_link_lost();
-        target.is_ready = false;
+        (target.is_ready, target.congestion) = (false, Congestion::default());
         target.outgoing.clear();
         let target = &mut self.links[link.0 as usize];
         (target.state, target.outstanding) = (LinkState::Down(retry_at), 0);

@@ -153,7 +153,7 @@ impl Links {
 }
 
 /// The longest round trip of a good heartbeat, in milliseconds. Beyond it, a lease ends before the next one arrives.
-const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - limits::PEER_PING_MS;
+pub(super) const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - limits::PEER_PING_MS;
 /// The time for which responses may be late, in milliseconds. It is no shorter than any failure timeout, so a pause is never slowness,
 /// and ends before the requests that wait meanwhile.
 const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;

@@ -5,8 +5,8 @@
 //!   response with id 0 --> its purpose, once                       link 3 lost --> the purposes of all its requests, in order
 //! ```
 //!
-//! At most `PEER_WINDOW` commands are in flight over one link, and `PEER_OUTSTANDING_BYTES_MAX` bytes over all links. At that
-//! byte limit, this core executes nothing that must be replicated until half of the bytes are answered.
+//! At most `PEER_WINDOW` commands are in flight over one link, fewer while it is congested, and `PEER_OUTSTANDING_BYTES_MAX` bytes over
+//! all links. At that byte limit, this core executes nothing that must be replicated until half of the bytes are answered.
 //!
 //! Lives here: the table and the limits. Not here: the state of a link (`links`), the handling of responses
 //! (`inbound::responses`).
@@ -224,7 +224,14 @@ impl Requests {
         self.bytes
     }
 
-    /// Whether one more command may go over a link.
+    /// Whether one more forwarded command may go over a link. The window paces those that were rejected as late: sent again all at
+    /// once, they would be late again.
+    #[inline]
+    pub(in crate::cluster) fn takes_command(&self, links: &Links, link: LinkId, window: usize) -> bool {
+        self.has_room(links, link) && links.commands_count(link) < window
+    }
+
+    /// Whether one more request may go over a link.
     #[inline]
     pub(in crate::cluster) fn has_room(&self, links: &Links, link: LinkId) -> bool {
         !self.is_full && links.link(link).outstanding < limits::PEER_WINDOW
@@ -296,6 +303,7 @@ impl Requests {
         let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
         let is_plain = repeated_since.is_none() && passed_on.is_none();
         let heard_ms = links.heard_clock(link);
+        links.on_command_sent(link);
         let (id, target) = self.expect(links, link, Purpose::Forward(request), moment.at);
         let life = (life_ms.min(limits::PEER_LEASE_MS) / frame::LIFE_UNIT_MS) as u8;
         let (heard_ms, life) = heard_ms.map_or((0, 0), |heard_ms| (heard_ms, life));
@@ -352,6 +360,9 @@ impl Requests {
         let in_flight = self.in_flight.get(id as usize).filter(|in_flight| in_flight.link == link)?;
         debug_assert!(in_flight.sent_at <= at);
         links.answered(link, at);
+        if matches!(in_flight.purpose, Purpose::Forward(_)) {
+            links.on_command_answered(link);
+        }
         let in_flight = self.in_flight.remove(id as usize)?;
         self.discharge(in_flight.bytes);
         Some(in_flight)

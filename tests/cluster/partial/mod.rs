@@ -168,3 +168,21 @@ fn the_end_of_a_broken_link_stands_in_for_no_kept_key() {
     let count_of = |key: usize| 1 + replies.iter().filter(|replies| !is_refusal(&replies[key])).count();
     assert_eq!(ask_all(&nodes.ring, 0, 1, "GET"), (0..KEYS_COUNT).map(|key| count_of(key).to_string()).collect::<Vec<_>>());
 }
+
+/// Symptom: in a ring that was only busy, thousands of writes failed with "may have been executed". Cause: commands waited on a link for
+/// longer than they live, and were sent again all at once. Cure: a window that shrinks with the queue.
+#[test]
+#[ignore = "slow"]
+fn a_ring_whose_links_are_full_answers_later() {
+    const DEPTH: usize = 250;
+    let nodes = ProxiedRing::start(&["--failure_timeout=2000"]);
+    (0..9).for_each(|way| nodes.ways.narrow(way / 3, way % 3, 500));
+    let mut clients: Vec<_> = (0..120).map(|number| nodes.ring.connect(number % 3)).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        let appends = (0..DEPTH).map(|index| format!("APPEND {number}:{index} {}\r\n", "v".repeat(150)));
+        client.send(appends.collect::<String>().as_bytes());
+    }
+    for (number, client) in clients.iter_mut().enumerate() {
+        (0..DEPTH).for_each(|index| assert_eq!(client.read_line(), ":150", "{number}: {index}"));
+    }
+}

@@ -119,7 +119,34 @@ impl Operations {
         self.usage.has_enough_clients() || self.is_full()
     }
 
-    /// Adapts the clients' part of the table to the time since the last tick.
+    /// The number of requests that this core's clients may have in progress, and of commands that it may have in flight on a link.
+    #[inline(always)]
+    pub(in crate::cluster) fn window(&self) -> usize {
+        self.usage.window
+    }
+
+    /// Whether a long round trip may be due to this core's clients.
+    pub(in crate::cluster) fn may_cause_queue(&self) -> bool {
+        self.usage.may_cause_queue()
+    }
+
+    /// Whether this core's clients have more requests in progress than the least window.
+    pub(in crate::cluster) fn is_loaded(&self) -> bool {
+        self.usage.is_loaded()
+    }
+
+    /// Handles a request that has waited in a queue.
+    pub(in crate::cluster) fn on_congestion(&mut self) {
+        self.usage.is_congested = true;
+    }
+
+    /// Opens the table to the requests of the next turn.
+    #[inline]
+    pub(in crate::cluster) fn end_turn(&mut self) {
+        self.usage.end_turn();
+    }
+
+    /// Adapts the window to the time since the last tick, and to the heartbeats.
     pub fn adapt_to(&mut self, passed_ms: u64) {
         self.usage.adapt(passed_ms);
     }

@@ -1,14 +1,15 @@
 //! Bounds the part of a core's table of requests that its own clients take.
 //!
 //! ```text
-//!   | own clients: 256 to 4,096 requests | other nodes, other cores, the transaction thread |
+//!   | own clients: 32 to 4,096 requests | other nodes, other cores, the transaction thread |
 //! ```
 //!
 //! The rest of the table stays free for others: if all nodes filled their tables with requests for each other, none could serve
-//! one. Further clients wait outside, where no timeout runs. The bound shrinks on a slow or throttled CPU, because leases and
-//! forwarded writes expire on the way when turns grow long.
+//! one. Further clients wait outside, where no timeout runs. The bound is a congestion window: leases and forwarded writes expire
+//! on the way when queues grow long, and nodes that are only busy would take each other for slow or dead.
 //!
-//! Lives here: the sums, and this bound. Not here: the queue of waiting clients (`runtime::io::event_loop::blocked`).
+//! Lives here: the sums, and this window. Not here: the queues on links (`links::congestion`), the waiting clients
+//! (`runtime::io::event_loop::blocked`).
 
 use crate::cluster::state::origin::Origin;
 use crate::limits;
@@ -19,12 +20,28 @@ pub(super) struct Usage {
     pub bytes: usize,
     clients_count: usize,
     clients_bytes: usize,
-    clients_count_max: usize,
+    pub window: usize,
+    /// The part of the window that is open in this turn.
+    turn_window: usize,
+    /// The most requests that the clients have recently had at the end of a turn.
+    peak_count: usize,
+    /// A response since the last tick has shown a queue.
+    pub is_congested: bool,
+    was_loaded: bool,
 }
 
 impl Default for Usage {
     fn default() -> Self {
-        Self { bytes: 0, clients_count: 0, clients_bytes: 0, clients_count_max: CLIENTS_COUNT_MAX }
+        Self {
+            bytes: 0,
+            clients_count: 0,
+            clients_bytes: 0,
+            window: WINDOW_MAX,
+            turn_window: BURST_COUNT_MAX,
+            peak_count: 0,
+            is_congested: false,
+            was_loaded: false,
+        }
     }
 }
 
@@ -50,23 +67,46 @@ impl Usage {
     /// Whether this core's clients have all that they may take.
     #[inline]
     pub fn has_enough_clients(&self) -> bool {
-        self.clients_count >= self.clients_count_max || self.clients_bytes >= CLIENTS_BYTES_MAX
+        self.clients_count >= self.turn_window || self.clients_bytes >= CLIENTS_BYTES_MAX
     }
 
-    /// Adapts the bound to the time since the last tick, as TCP does its window: it halves, or grows by a step.
+    pub fn is_loaded(&self) -> bool {
+        self.clients_count > WINDOW_MIN
+    }
+
+    /// Whether the clients have more in progress than the least window allows from one heartbeat to the next.
+    pub fn may_cause_queue(&self) -> bool {
+        self.clients_count > 2 * WINDOW_MIN
+    }
+
+    #[inline]
+    pub fn end_turn(&mut self) {
+        self.peak_count = self.peak_count.max(self.clients_count);
+        self.turn_window = self.window.min(self.peak_count + BURST_COUNT_MAX);
+    }
+
+    /// Adapts the window at a tick, as TCP does: after a long turn or a queue it is half of the requests in progress, else it grows.
     pub fn adapt(&mut self, passed_ms: u64) {
-        // A core with few requests has slept, or was busy with something else.
-        self.clients_count_max = if passed_ms < LONG_TURN_MS || 2 * self.clients_count < self.clients_count_max {
-            CLIENTS_COUNT_MAX.min(self.clients_count_max + CLIENTS_COUNT_STEP)
+        // A core that had few requests may have slept.
+        let is_slow = std::mem::take(&mut self.is_congested) || (self.was_loaded && passed_ms >= LONG_TURN_MS);
+        self.was_loaded = self.is_loaded();
+        self.window = if is_slow && self.is_loaded() {
+            WINDOW_MIN.max(self.window.min(self.clients_count) / 2)
         } else {
-            CLIENTS_COUNT_MIN.max(self.clients_count_max / 2)
+            WINDOW_MAX.min(self.window + self.window / GROWTH_DIVISOR)
         };
+        self.peak_count = if passed_ms < LONG_TURN_MS { self.peak_count - self.peak_count.div_ceil(GROWTH_DIVISOR) } else { 0 };
+        self.end_turn();
     }
 }
 
-const CLIENTS_COUNT_MAX: usize = 2 * limits::PEER_WINDOW as usize;
-const CLIENTS_COUNT_MIN: usize = 256;
-const CLIENTS_COUNT_STEP: usize = 64;
+const WINDOW_MAX: usize = 2 * limits::PEER_WINDOW as usize;
+const WINDOW_MIN: usize = 32;
+/// The window grows by this part at each tick, and so takes 0.8 s from its least to its greatest size. The peak falls by as much.
+const GROWTH_DIVISOR: usize = 16;
+/// Most requests that one turn adds to the recent peak. A burst on a starved CPU would otherwise keep the core silent for a failure timeout.
+/// As a limit of every turn, it cost 5 % of the CPU time with 4,800 requests in flight.
+const BURST_COUNT_MAX: usize = 512;
 const CLIENTS_BYTES_MAX: usize = limits::PEER_OPERATIONS_BYTES_MAX / 2;
 /// A forwarded write waits for up to three turns of its two nodes, and must arrive within `PEER_LEASE_MS`.
 const LONG_TURN_MS: u64 = limits::PEER_LEASE_MS / 6;
@@ -76,10 +116,11 @@ mod tests {
     use super::*;
     use crate::routing::{ShardId, Ticket};
 
-    /// Adds requests of clients until they have enough, and returns their number.
+    /// Adds requests of clients in turn after turn until they have enough, and returns their number.
     fn fill(usage: &mut Usage, bytes: usize) -> usize {
         while !usage.has_enough_clients() {
             usage.add(Origin::Connection(Ticket::NOBODY), bytes);
+            usage.end_turn();
         }
         usage.clients_count
     }
@@ -94,15 +135,43 @@ mod tests {
         assert_eq!(fill(&mut Usage::default(), 16 << 10), 256);
     }
 
+    /// The number of requests that one turn takes, which are answered before the next one.
+    fn burst(usage: &mut Usage) -> usize {
+        while !usage.has_enough_clients() {
+            usage.add(Origin::Connection(Ticket::NOBODY), 0);
+        }
+        let count = usage.clients_count;
+        usage.end_turn();
+        (0..count).for_each(|_| usage.remove(Origin::Connection(Ticket::NOBODY), 0));
+        count
+    }
+
     #[test]
-    fn only_long_turns_under_load_lower_the_bound() {
+    fn bursts_grow_turn_by_turn_and_begin_small_after_a_pause() {
         let mut usage = Usage::default();
+        assert_eq!([(); 9].map(|()| burst(&mut usage)), [512, 1024, 1536, 2048, 2560, 3072, 3584, 4096, 4096]);
+        usage.adapt(10);
+        assert_eq!(burst(&mut usage), 4096);
+        usage.adapt(1000);
+        assert_eq!(burst(&mut usage), 512);
+        (0..100).for_each(|_| usage.adapt(10));
+        assert_eq!(burst(&mut usage), 512);
+    }
+
+    #[test]
+    fn only_long_turns_and_queues_under_load_shrink_the_window() {
+        let mut usage = Usage { is_congested: true, ..Usage::default() };
         usage.adapt(1000);
         assert_eq!(fill(&mut usage, 0), 4096);
+        usage.adapt(1000);
+        assert_eq!(usage.window, 4096, "the core has slept");
+        usage.is_congested = true;
+        usage.adapt(10);
+        assert_eq!(usage.window, 2048);
         (0..10).for_each(|_| usage.adapt(LONG_TURN_MS));
         (0..4096).for_each(|_| usage.remove(Origin::Connection(Ticket::NOBODY), 0));
-        assert_eq!(fill(&mut usage, 0), 256);
-        (0..100).for_each(|_| usage.adapt(LONG_TURN_MS - 1));
+        assert_eq!(fill(&mut usage, 0), 32);
+        (0..85).for_each(|_| usage.adapt(LONG_TURN_MS - 1));
         assert_eq!(fill(&mut usage, 0), 4096);
     }
 }
