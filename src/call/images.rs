@@ -49,6 +49,8 @@ pub struct Images {
     pub(crate) tells_new_keys: bool,
     /// See [`Keys::refuses_field_expiry`].
     pub(crate) refuses_field_expiry: bool,
+    /// See [`Keys::may_conflict`].
+    pub(crate) may_conflict: bool,
 }
 
 /// A key whose writes an upstream takes.
@@ -275,6 +277,10 @@ impl Keys for Images {
 
     fn refuses_field_expiry(&self) -> bool {
         self.refuses_field_expiry
+    }
+
+    fn may_conflict(&self, _: &[u8]) -> bool {
+        self.may_conflict
     }
 
     fn answer_bytes_max(&self) -> usize {

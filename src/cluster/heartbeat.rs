@@ -255,7 +255,7 @@ pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'
 }
 
 /// The nodes that this core has declared down for some of its keys.
-fn suspects(links: &Links) -> impl Iterator<Item = PeerId> + '_ {
+pub(super) fn suspects(links: &Links) -> impl Iterator<Item = PeerId> + '_ {
     links.lost_nodes().filter(|&node| links.overlapping(node).any(|link| links.is_given_up(link)))
 }
 

@@ -153,6 +153,10 @@ impl Conflicts {
         self.policy.get().is_some_and(|policy| policy.reloaded_places.contains(&place))
     }
 
+    pub(crate) fn reloads_any(&self) -> bool {
+        self.policy.get().is_some_and(|policy| !policy.reloaded_places.is_empty())
+    }
+
     pub(crate) fn keeps(&self, place: u8) -> bool {
         self.kept_places.get().is_some_and(|places| places.contains(&place))
     }

@@ -12,7 +12,7 @@
 //!
 //! Lives here: these rules. Not here: the reports of the peers (`heartbeat`), the commands that need them (`false_misses`).
 
-use crate::cluster::heartbeat::Vote;
+use crate::cluster::heartbeat::{self, Vote};
 use crate::cluster::links::LinkId;
 use crate::cluster::mistakes::planted;
 use crate::cluster::view::PeerId;
@@ -51,10 +51,9 @@ fn is_in_force(Cluster { view, serves_in_minority, options, .. }: &Cluster) -> b
 
 /// Tells the engine which keys a node that is down for this core may be writing.
 pub(in crate::cluster) fn note_contested(turn: &mut Turn<'_>) {
-    let links = &turn.cluster.links;
-    let may_be_split =
-        links.lost_nodes().any(|node| !links.has_ended(node) && links.overlapping(node).any(|link| links.is_given_up(link)));
-    let serves_kept = !is_in_force(turn.cluster) || turn.cluster.splits.report.keeps_any();
+    let (links, report) = (&turn.cluster.links, &turn.cluster.splits.report);
+    let may_be_split = heartbeat::suspects(links).any(|node| !links.has_ended(node));
+    let serves_kept = !is_in_force(turn.cluster) || report.keeps_any() || report.reloads_any();
     turn.engine.peers.contested = Contested { cached: may_be_split, kept: may_be_split && serves_kept };
 }
 

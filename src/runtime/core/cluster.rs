@@ -10,6 +10,7 @@
 //! (`connection::peer`), decisions (`cluster`).
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crossbeam_channel::Sender;
@@ -22,6 +23,7 @@ use crate::cluster::links::LinkId;
 use crate::cluster::txn::mset_sender;
 use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs, blocking};
 use crate::command::Value;
+use crate::engine::Contested;
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
 use crate::routing::{ShardId, Ticket};
@@ -67,6 +69,8 @@ pub struct Bridge {
     waiter: u64,
     /// This core counts in `Services::field_expiry_refusals`.
     refuses_field_expiry: bool,
+    /// The counts of contests in `Services` that include this core.
+    contested: Contested,
 }
 
 struct EndedWait {
@@ -92,6 +96,7 @@ impl Bridge {
             waiters: Vec::new(),
             waiter: 0,
             refuses_field_expiry: false,
+            contested: Contested::default(),
         }
     }
 
@@ -144,7 +149,7 @@ impl Core {
         if let Some(hashes) = blocking::take_woken(&mut turn) {
             self.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
         }
-        self.share_refusal();
+        self.share_peers();
         // The control plane learns of a key lock at once, so the shard is published first.
         self.publish_shard();
         let unsynced = self.note_ring_work();
@@ -215,13 +220,18 @@ impl Core {
         !self.bridge.dial.is_empty() || !self.bridge.hang_up.is_empty() || cluster.has_output()
     }
 
-    /// Tells the transaction thread whether fields may get deadlines. It writes keys back to nodes that cannot refuse the type.
-    fn share_refusal(&mut self) {
-        let refuses = self.context.shard.engine.peers.refuses_field_expiry;
-        if std::mem::replace(&mut self.bridge.refuses_field_expiry, refuses) != refuses {
-            let refusals = &self.shared().services.field_expiry_refusals;
-            _ = if refuses { refusals.fetch_add(1, Relaxed) } else { refusals.fetch_sub(1, Relaxed) };
-        }
+    /// Tells the transaction thread the facts about other nodes that commands depend on. It runs them on copies, apart from any engine.
+    fn share_peers(&mut self) {
+        let count = |cores: &AtomicU32, is_counted: &mut bool, is_true: bool| {
+            if std::mem::replace(is_counted, is_true) != is_true {
+                _ = if is_true { cores.fetch_add(1, Relaxed) } else { cores.fetch_sub(1, Relaxed) };
+            }
+        };
+        let (peers, services, bridge) =
+            (&self.context.shard.engine.peers, &self.context.mesh.shared.services, &mut self.bridge);
+        count(&services.field_expiry_refusals, &mut bridge.refuses_field_expiry, peers.refuses_field_expiry);
+        count(&services.cached_contests, &mut bridge.contested.cached, peers.contested.cached);
+        count(&services.kept_contests, &mut bridge.contested.kept, peers.contested.kept);
     }
 
     /// Whether a deadline is pending, so that the core may wait for a tick but must not park.

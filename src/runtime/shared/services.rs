@@ -181,6 +181,10 @@ pub struct Services {
     pub(crate) wants_new_keys: AtomicBool,
     /// The number of cores that know of a node which could not keep a hash whose fields expire.
     pub(crate) field_expiry_refusals: AtomicU32,
+    /// The number of cores whose cached keys the other side of a split may be writing.
+    pub(crate) cached_contests: AtomicU32,
+    /// The same for kept keys.
+    pub(crate) kept_contests: AtomicU32,
     /// Set by the first core that starts its I/O.
     pub(in crate::runtime) backend: std::sync::OnceLock<Backend>,
     /// The CPU to which each core is pinned.
@@ -241,6 +245,8 @@ impl Services {
             wants_events: AtomicBool::new(false),
             wants_new_keys: AtomicBool::new(false),
             field_expiry_refusals: AtomicU32::new(0),
+            cached_contests: AtomicU32::new(0),
+            kept_contests: AtomicU32::new(0),
             backend: Default::default(),
             cpus: Default::default(),
             is_embedded: false,

@@ -161,3 +161,37 @@ fn an_owner_with_less_memory_is_not_refilled_for_ever() {
         !within(Duration::from_millis(500), || client.ask("GET k0").is_empty() || evictions() != before)
     });
 }
+
+/// Symptom: an idle worker on one side of a split could erase the entries of the other side, if it polled in a transaction. Cause: on
+/// copies of its keys, an empty poll still noted the consumer's time.
+#[test]
+fn an_empty_poll_on_copies_is_no_write_while_a_node_is_down() {
+    let ring = Ring::start(2, &["--cores=2", "--redundancy=2", "--database=1=keep"]);
+    ring.settle(&[0, 1]);
+    let polls = "MULTI; XREADGROUP GROUP workers idle STREAMS jobs a b c d > > > > >; PING; EXEC";
+    let mut clients = [0, 1].map(|database| {
+        let mut client = Redis::connect(&ring.id(0));
+        assert_eq!(client.ask(&format!("SELECT {database}")), "OK");
+        for stream in ["jobs", "a", "b", "c", "d"] {
+            assert_eq!(client.ask(&format!("XGROUP CREATE {stream} workers $ MKSTREAM")), "OK");
+        }
+        client
+    });
+    let mut watcher = Redis::connect(&ring.id(0));
+    let mut is_write = |database: usize| {
+        assert_eq!(watcher.ask(&format!("SELECT {database}; WATCH jobs")), "OK; OK");
+        let replies = clients[database].ask(polls);
+        assert!(replies.ends_with("PONG") && !replies.contains("ERR"), "{replies}");
+        !watcher.ask("MULTI; PING; EXEC").ends_with("PONG")
+    };
+    for database in [0, 1] {
+        is_write(database);
+        // A poll in the same millisecond changes nothing.
+        until(|| is_write(database));
+    }
+    ring.kill(1);
+    until(|| ask_all(&ring, 0, 0, "SET 1") == ["OK"; KEYS_COUNT]);
+    for database in [0, 1] {
+        until(|| (0..50).all(|_| !is_write(database)));
+    }
+}

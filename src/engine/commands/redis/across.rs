@@ -181,6 +181,10 @@ impl Keys for Across<'_, '_> {
         self.first.refuses_field_expiry()
     }
 
+    fn may_conflict(&self, key: &[u8]) -> bool {
+        self.first.may_conflict(key) || self.others.iter().any(|keys| keys.may_conflict(key))
+    }
+
     fn jobs(&self) -> Option<&Arc<Jobs>> {
         self.first.jobs()
     }

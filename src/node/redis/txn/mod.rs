@@ -396,6 +396,8 @@ impl Transactions {
         images.skips_events = !services.wants_events.load(Relaxed);
         images.tells_new_keys = services.wants_new_keys.load(Relaxed);
         images.refuses_field_expiry = services.field_expiry_refusals.load(Relaxed) > 0;
+        let is_kept = self.cores.shared.databases.is_kept(place);
+        images.may_conflict = if is_kept { &services.kept_contests } else { &services.cached_contests }.load(Relaxed) > 0;
     }
 
     /// Runs commands on copies of their keys.
