@@ -31,6 +31,9 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
+    /// Two readers of one system clock differ by up to so many milliseconds, because each measures its own offset, and rounds.
+    pub(crate) const ROUNDING_MS: u64 = 2;
+
     /// The moment `unix` whole seconds after the epoch.
     pub const fn from_seconds(unix: u32) -> Self {
         Self { unix_ms: unix as u64 * 1000 }

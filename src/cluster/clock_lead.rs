@@ -14,6 +14,7 @@ use super::Turn;
 use super::mistakes::planted;
 use super::view::PeerId;
 use crate::limits;
+use crate::time::Timestamp;
 use crate::version::Version;
 
 /// How far a peer's time is ahead of ours, in milliseconds.
@@ -23,7 +24,7 @@ pub(super) fn lead_of(turn: &Turn<'_>, unix_ms: u64) -> u64 {
 
 /// Records the time in a peer's heartbeat. Clocks drift, and a link may last for months.
 pub(super) fn on_heartbeat(turn: &mut Turn<'_>, node: PeerId, unix_ms: u64) {
-    let shown_ms = Some(lead_of(turn, unix_ms)).filter(|&lead_ms| lead_ms > ROUNDING_MS).unwrap_or(0);
+    let shown_ms = Some(lead_of(turn, unix_ms)).filter(|&lead_ms| lead_ms > Timestamp::ROUNDING_MS).unwrap_or(0);
     let known_ms = turn.cluster.links.node(node).lead_ms;
     turn.cluster.links.set_lead(node, shown_ms.max(known_ms.saturating_sub(DECAY_MS)));
 }
@@ -37,7 +38,5 @@ pub(super) fn follow(turn: &mut Turn<'_>) {
     }
 }
 
-/// Two nodes on one system clock differ by up to so many milliseconds.
-const ROUNDING_MS: u64 = 2;
 /// A heartbeat lowers a lead by at most so many milliseconds, because it may have waited in a queue.
 const DECAY_MS: u64 = 10;

@@ -497,7 +497,8 @@ impl Turn<'_> {
         self.cluster.progress.tick(self.at);
         handoff::look_for_lost(self);
         handoff::settle(self);
-        if self.cluster.links.others().all(|node| self.cluster.hints.is_clean(node)) {
+        let remembers_outage = self.cluster.fewest_replicas.is_some() || !self.cluster.backlog.is_empty();
+        if remembers_outage && self.cluster.links.others().all(|node| self.cluster.hints.is_clean(node)) {
             self.cluster.fewest_replicas = None;
             self.cluster.backlog.trim(self.at);
         }

@@ -90,14 +90,16 @@ impl Splits {
         self.reloads.pop_front().inspect(|(key, _)| self.reload_bytes -= key.len() + RELOAD_ENTRY_BYTES)
     }
 
-    /// False if too many wait.
-    fn add_reload(&mut self, key: &[u8], cas: u64) -> bool {
-        let has_room = self.reload_bytes < RELOAD_BYTES_MAX;
-        if has_room {
-            self.reload_bytes += key.len() + RELOAD_ENTRY_BYTES;
-            self.reloads.push_back((key.into(), cas));
+    /// Has the winner of a conflict reloaded, if its database asks for that. If too many wait, it counts as not reloaded.
+    fn reload(&mut self, key: &[u8], winner: runs::Written) {
+        if winner.is_deleted || !self.report.reloads(crate::key::database_of(key).0) {
+            return;
         }
-        has_room
+        if self.reload_bytes >= RELOAD_BYTES_MAX {
+            return self.report.note_reload(false);
+        }
+        self.reload_bytes += key.len() + RELOAD_ENTRY_BYTES;
+        self.reloads.push_back((key.into(), winner.cas));
     }
 
     /// Keeps a write, unless an earlier one conflicts with more: it knew less of other nodes, or more of them were absent. An absence that
@@ -290,9 +292,7 @@ fn judge(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, run: Run) {
     let (winner, (place, name)) = (if has_won { own.written } else { theirs }, crate::key::database_of(key.bytes));
     let (node, unix_ms) = (turn.cluster.view.id_of(sender).as_str().into(), turn.now.unix_ms);
     splits.report.note(Conflict { place, name: name.into(), node, unix_ms, has_won });
-    if !winner.is_deleted && splits.report.reloads(place) && !splits.add_reload(key.bytes, winner.cas) {
-        splits.report.note_reload(false);
-    }
+    splits.reload(key.bytes, winner);
     if splits.report.keeps(place) {
         // The lookup above may have found that the item's record is deleted.
         records::tick(turn);

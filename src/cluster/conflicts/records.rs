@@ -69,9 +69,7 @@ fn on_delete_lost(turn: &mut Turn<'_>, key: &Key<'_>, own: OwnWrite) {
     if let Some(winner) = winner {
         splits.remember(key.whole_hash(), OwnWrite { written: winner, ..own });
         splits.own.entry(key.whole_hash()).and_modify(|known| known.counted = own.counted);
-        if splits.report.reloads(database_of(key.bytes).0) && !splits.add_reload(key.bytes, winner.cas) {
-            splits.report.note_reload(false);
-        }
+        splits.reload(key.bytes, winner);
     }
     if splits.report.keeps_key(key.bytes) {
         losers::keep(turn, key.bytes, own.counted, Some(crate::call::losers::encode_delete(own.counted)));

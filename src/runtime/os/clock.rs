@@ -52,9 +52,6 @@ const RUNNING: i64 = i64::MIN;
 /// The longest tick of a Linux kernel (CONFIG_HZ=100), in nanoseconds.
 pub(in crate::runtime) const TICK_NS_MAX: u64 = 10_000_000;
 
-/// Two clocks on one system time differ by up to this, because each measures its own offset, and rounds to milliseconds.
-const ROUNDING_MS: u64 = 2;
-
 /// How often the wall clock's offset is measured, in milliseconds.
 const COMPARE_MS: u64 = 1000;
 
@@ -136,7 +133,7 @@ impl Clock {
 
     /// Whether another node's time, read earlier, is ahead of the wall clock by more than rounding.
     pub(in crate::runtime) fn is_behind(&self, other: Timestamp) -> bool {
-        other > self.now().plus_ms(ROUNDING_MS)
+        other > self.now().plus_ms(Timestamp::ROUNDING_MS)
     }
 
     #[cold]

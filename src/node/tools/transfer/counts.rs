@@ -9,7 +9,7 @@ use crate::node::control::units::{counted, grouped};
 
 #[derive(Default)]
 pub(super) struct Counts {
-    may_skip: bool,
+    pub may_skip: bool,
     pub read: u64,
     pub stored: u64,
     pub expired: u64,

@@ -61,6 +61,8 @@ fn an_item_with_flags_is_not_restored_into_another_database() {
 #[test]
 fn a_backup_that_cannot_list_the_conflicts_says_so() {
     let (node, folder) = (node("--database 2=ordered"), Folder::new());
+    // The rights that the manual names.
+    assert_eq!(client(&node).ask("ACL SETUSER default -@all +@read +@connection +@transaction +info +time +acl"), "OK");
     back_up(&node, &folder);
     assert_eq!(client(&node).ask("ACL SETUSER default -conflict"), "OK");
     let export = format!("export {}/other.rdb --for pbcache --node {}", folder.path().display(), node.address());

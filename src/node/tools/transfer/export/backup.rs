@@ -49,8 +49,8 @@ pub(super) fn write_items(
     Ok(())
 }
 
-/// Counts the keys with losers of a conflict, which no file holds. Without `may_skip`, fails if there may be any.
-pub(super) fn count_losers(source: &mut Source, may_skip: bool, counts: &mut Counts) -> Result<u64, String> {
+/// Counts the keys with losers of a conflict, which no file holds. Without `--skip`, fails if there may be any.
+pub(super) fn count_losers(source: &mut Source, counts: &mut Counts) -> Result<u64, String> {
     let mut keys_count = 0;
     for database in
         (0..source.layout.databases_count).filter(|&database| !source.layout.is_ordered(database)).collect::<Vec<_>>()
@@ -59,7 +59,7 @@ pub(super) fn count_losers(source: &mut Source, may_skip: bool, counts: &mut Cou
         source.main.send(&[b"CONFLICT", b"LIST"]);
         match source.main.header_or_error()? {
             Header::Array(0) => {}
-            Header::Array(count) if may_skip => {
+            Header::Array(count) if counts.may_skip => {
                 (0..count).try_for_each(|_| source.main.text().map(drop))?;
                 keys_count += count as u64;
             }
@@ -69,7 +69,7 @@ pub(super) fn count_losers(source: &mut Source, may_skip: bool, counts: &mut Cou
             }
             // A release without the command keeps no losers.
             Header::Error(why) if why.starts_with("ERR unknown command") => break,
-            Header::Error(why) if may_skip => counts.warn(&format!("the losers of conflicts were not counted: {why}")),
+            Header::Error(why) if counts.may_skip => counts.warn(&format!("the losers of conflicts were not counted: {why}")),
             Header::Error(why) => {
                 return Err(format!(
                     "the file may lack losers of conflicts, since CONFLICT LIST fails ({why}); allow it, or add --skip"
