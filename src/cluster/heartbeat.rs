@@ -204,6 +204,7 @@ fn confirm(turn: &mut Turn<'_>, listed: Vec<PeerId>) -> Vec<u8> {
         } else {
             // An idle core would never find out.
             *active_at = at;
+            links.suspect(node, at);
         }
     }
     encode(&turn.cluster.view, confirmed.into_iter())

@@ -293,9 +293,12 @@ impl Turn<'_> {
     /// Declares the peer at the other end of a link down, although it answers.
     #[cold]
     fn begin_probation(&mut self, link: LinkId, symptom: Symptom) {
-        self.cluster.links.begin_probation(link, symptom);
+        let reconnecting = self.cluster.links.begin_probation(link, symptom);
         self.cluster.links.hang_up(link);
         self.lose_link(link, symptom.sentence(), Links::down);
+        for other in reconnecting {
+            self.lose_link(other, symptom.sentence(), Links::give_up);
+        }
     }
 
     /// Handles a frame over a link that carries only heartbeats.

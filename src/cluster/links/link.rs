@@ -139,7 +139,7 @@ impl Activity {
 
     /// Whether contact from the node triggers a reconnect now.
     pub fn heeds_contact(&self, at: Monotonic) -> bool {
-        at >= self.contact_ignored_until && self.reconnecting != Some(Sign::Contact) && !self.health.is_on_probation()
+        at >= self.contact_ignored_until && self.reconnecting != Some(Sign::Contact)
     }
 }
 

@@ -520,11 +520,10 @@ impl Links {
     }
 
     fn reconnect_now(&mut self, node: PeerId, at: Monotonic) -> bool {
-        let node = &mut self.nodes[node.index()];
-        let mut any = false;
-        if node.has_ended {
+        if self.node(node).has_ended || self.is_on_probation(node) {
             return false;
         }
+        let (node, mut any) = (&mut self.nodes[node.index()], false);
         node.lost = false;
         for &link in &node.links {
             let link = &mut self.links[link.0 as usize];

@@ -8,8 +8,8 @@
 //! On trial a link stays `Probing`: it carries only heartbeats, its peer counts as down, and contact from that peer changes nothing.
 //! A core that finds most peers late is the slow one, or the whole ring is busy, so it declares nobody down.
 //!
-//! Kept keys are refused while nodes disagree on their coordinator, and a link that has timed out returns without a probation. So a
-//! trial is short once another link or node treats the peer as up.
+//! Kept keys are refused while nodes disagree on their coordinator. So a core needs fewer late responses once another node has declared
+//! the peer down; and a trial is short once another link or node treats the peer as up, as a link does that had only timed out.
 //!
 //! Lives here: the score of a link's heartbeats, and its probation. Not here: the heartbeats (`heartbeat`), silence (`links`).
 
@@ -33,6 +33,8 @@ pub(super) struct Health {
     /// Grows with the time in which responses are bad, up to `BAD_MS_MAX`, and shrinks twice as fast while they are good.
     bad_ms: u64,
     judged_at: Monotonic,
+    /// Until this time, another node is known to treat the peer as down.
+    suspected_until: Monotonic,
     probation: Option<Probation>,
 }
 
@@ -54,7 +56,7 @@ impl Symptom {
 }
 
 impl Health {
-    pub(super) fn is_on_probation(&self) -> bool {
+    fn is_on_probation(&self) -> bool {
         self.probation.is_some()
     }
 
@@ -84,9 +86,10 @@ impl Links {
         let health = &mut self.activity_mut(link).health;
         // After a pause many responses arrive at once, and count as one.
         let passed_ms = (at - std::mem::replace(&mut health.judged_at, at)).min(2 * limits::PEER_PING_MS);
+        let weight = if at < health.suspected_until { SUSPECT_WEIGHT } else { 1 };
         health.bad_ms = match symptom {
             None => health.bad_ms.saturating_sub(2 * passed_ms),
-            Some(Symptom::Late) => (health.bad_ms + passed_ms).min(BAD_MS_MAX),
+            Some(Symptom::Late) => (health.bad_ms + weight * passed_ms).min(BAD_MS_MAX),
             Some(Symptom::LogFailed) => BAD_MS_MAX,
         };
         symptom.is_some() && health.bad_ms == BAD_MS_MAX && self.may_exclude(self.link(link).node, at)
@@ -107,8 +110,31 @@ impl Links {
         self.agreement(node).is_some_and(|agreement| agreement.has(Feature::FailureReports))
     }
 
-    pub(in crate::cluster) fn begin_probation(&mut self, link: LinkId, symptom: Symptom) {
+    /// Handles another node's report that a peer is down.
+    pub(in crate::cluster) fn suspect(&mut self, node: PeerId, at: Monotonic) {
+        for link in self.overlapping(node).collect::<Vec<_>>() {
+            self.activity_mut(link).health.suspected_until = at + limits::PEER_LEASE_MS;
+        }
+    }
+
+    /// Puts a link on probation. Returns the links to the same node that are being made again, which the caller must `give_up`.
+    pub(in crate::cluster) fn begin_probation(&mut self, link: LinkId, symptom: Symptom) -> Vec<LinkId> {
         self.activity_mut(link).health.probation = Some(Probation { symptom, good_since: None });
+        self.of_node(self.link(link).node).iter().copied().filter(|&other| self.link(other).is_reconnecting()).collect()
+    }
+
+    /// As `down`, for a link that is being made again: its node counts as down at once.
+    pub(in crate::cluster) fn give_up(&mut self, link: LinkId, at: Monotonic) -> bool {
+        if matches!(self.link(link).state, LinkState::Probing(_)) {
+            self.hang_up(link);
+        }
+        self.activity_mut(link).reconnecting = None;
+        self.down(link, at)
+    }
+
+    /// Whether any link to a node is on probation. Its contact then says nothing new: a slow node makes contact all the time.
+    pub(super) fn is_on_probation(&self, node: PeerId) -> bool {
+        self.of_node(node).iter().any(|&link| self.activity(link).health.is_on_probation())
     }
 
     /// The reason why a link is on probation, if it is.
@@ -157,6 +183,8 @@ pub(super) const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - limits::PEER_P
 /// The time for which responses may be late, in milliseconds. It is no shorter than any failure timeout, so a pause is never slowness,
 /// and ends before the requests that wait meanwhile.
 const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;
+/// A late response counts so many times while another node treats its sender as down. A core that was idle has only begun to score.
+const SUSPECT_WEIGHT: u64 = 4;
 /// The time for which all responses of a trial must be good, in milliseconds.
 const TRIAL_MS: u64 = 5000;
 /// The same for a peer that another link or node treats as up.
