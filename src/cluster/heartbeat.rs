@@ -48,6 +48,8 @@ struct PeerReport {
     agrees: Statement,
     /// The nodes that it has declared down, as of `agrees`.
     down: Vec<PeerId>,
+    /// The last time that it called this node down, or that the link was lost, so that it may have done so unheard.
+    parted_at: Monotonic,
 }
 
 /// A peer's last word on one question. It counts for one lease from the request.
@@ -116,6 +118,24 @@ impl Statement {
 impl FailureReports {
     fn of(&self, link: LinkId) -> Option<&PeerReport> {
         self.received.get(link.0 as usize)
+    }
+
+    fn of_mut(&mut self, link: LinkId) -> &mut PeerReport {
+        let index = link.0 as usize;
+        if index >= self.received.len() {
+            self.received.resize_with(index + 1, PeerReport::default);
+        }
+        &mut self.received[index]
+    }
+
+    /// Handles the loss of a link that was up.
+    pub(super) fn on_link_lost(&mut self, link: LinkId, at: Monotonic) {
+        self.of_mut(link).parted_at = at;
+    }
+
+    /// Whether the core at the other end of a link may have treated this node as down after a time, whatever it says now.
+    pub(super) fn has_parted_since(&self, link: LinkId, since: Monotonic) -> bool {
+        self.of(link).is_some_and(|report| report.parted_at > since)
     }
 
     /// Whether the last response over a link, however old, said that this node is down.
@@ -242,13 +262,12 @@ pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'
     if !turn.engine.has_precious() && !turn.engine.has_failed_log() {
         return;
     }
-    let Cluster { view, links, failure_reports: FailureReports { received, .. }, .. } = &mut *turn.cluster;
-    let index = link.0 as usize;
-    if index >= received.len() {
-        received.resize_with(index + 1, PeerReport::default);
+    let Cluster { view, links, failure_reports, .. } = &mut *turn.cluster;
+    let (report, is_accepted) = (failure_reports.of_mut(link), response.head.hops != frame::HOPS_RECEIVER_DOWN);
+    report.accepts_us.note(is_accepted, sent_at);
+    if !is_accepted {
+        report.parted_at = turn.at;
     }
-    let report = &mut received[index];
-    report.accepts_us.note(response.head.hops != frame::HOPS_RECEIVER_DOWN, sent_at);
     if matches!(purpose, Purpose::Sync) {
         report.down = decode(view, response);
         report.agrees.note(suspects(links).all(|node| report.down.contains(&node)), sent_at);

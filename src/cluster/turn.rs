@@ -366,6 +366,9 @@ impl Turn<'_> {
         conflicts::on_link_lost(self, link);
         let (until, was_given_up) = (self.cluster.links.may_execute_until(link), self.cluster.links.is_given_up(link));
         let was_up = down(&mut self.cluster.links, link, self.at);
+        if was_up {
+            self.cluster.failure_reports.on_link_lost(link, self.at);
+        }
         if !was_given_up && self.cluster.links.is_given_up(link) {
             clock_lead::follow(self);
             majority::note_contested(self);

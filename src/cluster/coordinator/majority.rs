@@ -3,7 +3,7 @@
 //! ```text
 //!   before a command   more than half of the data nodes treat this node as up          else it is refused
 //!   at a stand-in      every reachable node has also declared the nodes ahead down     else it is refused
-//!   before its reply   another node has the write, and the majority is still there     else it "may have been executed"
+//!   before its reply   another node has the write, and the majority has never left     else it "may have been executed"
 //! ```
 //!
 //! A node that has told a stand-in that the coordinator is down tells the coordinator so too, for as long as the stand-in may act
@@ -19,6 +19,7 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Turn};
 use crate::engine::Contested;
 use crate::key::{Key, database_of};
+use crate::time::Monotonic;
 
 /// The next step of a command that builds on a kept value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ pub(in crate::cluster) fn note_contested(turn: &mut Turn<'_>) {
 /// Judges a command on a key to which the rules apply. Its peers have been read.
 pub(super) fn judge(turn: &Turn<'_>, hash: u64) -> Verdict {
     let Cluster { view, links, failure_reports, options, .. } = &*turn.cluster;
-    let majority = vote(turn, hash);
+    let majority = vote(turn, hash, turn.at);
     if majority == Vote::No {
         return Verdict::Refuse;
     }
@@ -88,26 +89,32 @@ pub(super) fn judge(turn: &Turn<'_>, hash: u64) -> Verdict {
     if is_open { Verdict::Wait } else { Verdict::Execute }
 }
 
-/// Whether this node is in the majority. During a change it must be in that of both layouts, since two nodes may each know only one.
-pub(in crate::cluster) fn vote(turn: &Turn<'_>, hash: u64) -> Vote {
+/// Whether this node is in the majority, and has been `since`: one that has taken it back may have built on the key meanwhile. During a
+/// change it must be in that of both layouts, since two nodes may each know only one.
+pub(in crate::cluster) fn vote(turn: &Turn<'_>, hash: u64, since: Monotonic) -> Vote {
     let Cluster { view, links, failure_reports, .. } = &*turn.cluster;
-    let is_in_doubt = |link| links.is_given_up(link) || failure_reports.has_rejected_us(link);
+    let is_in_doubt = |link| {
+        links.is_given_up(link) || failure_reports.has_rejected_us(link) || failure_reports.has_parted_since(link, since)
+    };
     // Any node that could stand in has then granted a lease or answered a fetch, so a calm ring waits for no report.
     if !links.others().any(|node| is_in_doubt(link_to(turn, node, hash))) {
         return Vote::Yes;
     }
-    let serving = vote_of(turn, hash, |node| view.index_of(node).is_some());
-    let next = view.target.as_ref().map_or(Vote::Yes, |target| vote_of(turn, hash, |node| target.has(node)));
+    let serving = vote_of(turn, hash, since, |node| view.index_of(node).is_some());
+    let next = view.target.as_ref().map_or(Vote::Yes, |target| vote_of(turn, hash, since, |node| target.has(node)));
     [Vote::No, Vote::Open].into_iter().find(|vote| [serving, next].contains(vote)).unwrap_or(Vote::Yes)
 }
 
 /// The vote of the nodes of one layout.
-fn vote_of(turn: &Turn<'_>, hash: u64, is_voter: impl Fn(PeerId) -> bool) -> Vote {
+fn vote_of(turn: &Turn<'_>, hash: u64, since: Monotonic, is_voter: impl Fn(PeerId) -> bool) -> Vote {
     let Cluster { view, links, failure_reports, .. } = &*turn.cluster;
     let (mut voters_count, mut yes_count, mut no_count) = (0, 0, 0);
     for node in view.nodes.iter().map(|node| node.peer).filter(|&node| is_voter(node)) {
-        let vote =
-            if node == view.me { Vote::Yes } else { failure_reports.accepts_us(links, link_to(turn, node, hash), turn.at) };
+        let vote = match (node != view.me).then(|| link_to(turn, node, hash)) {
+            None => Vote::Yes,
+            Some(link) if failure_reports.has_parted_since(link, since) => Vote::No,
+            Some(link) => failure_reports.accepts_us(links, link, turn.at),
+        };
         voters_count += 1;
         yes_count += usize::from(vote == Vote::Yes);
         no_count += usize::from(vote == Vote::No);

@@ -850,10 +850,10 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
 /// Prepares the replication of the version that a request has written.
 #[inline(always)]
 fn begin_copies(turn: &mut Turn<'_>, id: OperationId, version: Version) -> Outcome {
-    let was_current = turn.cluster.leases.has_all(turn.at);
+    let (was_current, at) = (turn.cluster.leases.has_all(turn.at), turn.at);
     let Some(op) = turn.op(id) else { return Outcome::Done };
     let write = op.write_state();
-    (write.version, write.was_current) = (version, was_current);
+    (write.version, write.was_current, write.executed_at) = (version, was_current, at);
     (write.may_be_seen, write.has_met_full, write.conflict) = (false, false, None);
     write.placed.clear();
     write.failed.clear();

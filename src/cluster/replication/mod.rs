@@ -152,12 +152,13 @@ fn finish_without_owner(turn: &mut Turn<'_>, id: OperationId) {
 fn may_acknowledge(turn: &mut Turn<'_>, id: OperationId) -> Vote {
     let Some(op) = turn.op(id).filter(|op| !op.is_answered()) else { return Vote::Yes };
     let (hash, is_alone, failed) = (op.hash, op.write_state().placed.is_empty(), op.write_state().failed.to_vec());
+    let executed_at = op.write_state().executed_at.max(op.started_at);
     match false_misses::needs_majority(turn, id) && !planted!(turn.cluster.options, LoneWriteAcknowledged) {
         false => Vote::Yes,
         // A node that has rejected the replica, because its disk is behind, is asked again.
         true if is_alone && failed.iter().any(|&node| turn.reach(node, hash) != Reach::Away) => Vote::Open,
         true if is_alone => Vote::No,
-        true => majority::vote(turn, hash),
+        true => majority::vote(turn, hash, executed_at),
     }
 }
 

@@ -223,6 +223,21 @@ fn the_nodes_take_a_slow_one_back_together() {
     }
 }
 
+/// Symptom: 5 s after a node had become slow, a healthy one refused a kept key. Cause: an idle core needed 2 s more than the others to
+/// declare that node down, and then heeded its contact over a link that had timed out in its handshake.
+#[test]
+#[ignore = "slow"]
+fn the_cores_give_a_slow_node_up_together() {
+    assert_eq!(run(70_000_449), [""; 0]);
+}
+
+/// Symptom: a counter gave a number twice in a split of two nodes from three. Cause: the minority's write waited for the last vote until
+/// the split had healed, and then found a majority. Cure: a node whose link was lost since the write votes against it.
+#[test]
+fn a_write_of_the_minority_is_not_acknowledged_when_the_split_heals() {
+    assert_eq!(run(80_010_461), [""; 0]);
+}
+
 #[test]
 #[ignore = "slow"]
 fn the_invariants_hold_under_one_partial_fault() {

@@ -294,6 +294,8 @@ pub(in crate::cluster) struct WriteState {
     /// At its execution this core held leases from all peers: they had no newer version and stood in for no node, so no flush had
     /// completed without this node's knowledge.
     pub was_current: bool,
+    /// The time of its execution, if that may be later than the start of its request.
+    pub executed_at: Monotonic,
     /// The version that is tracked as uncommitted, if replicas go to more than one node.
     pub uncommitted_version: Version,
     /// The version that is hidden from other cores, while they must not read it.
