@@ -76,7 +76,7 @@ impl Engine {
     /// Whether a record must be saved. In a ring, an expired item still rejects older replicas.
     pub(super) fn is_worth_saving(&self, record: Record<'_>) -> bool {
         let guards = self.options.replication.is_some() && record.version() > self.settled;
-        record.version() >= self.fence && !self.is_covered(record) && (guards || !record.expiry().expired(self.now.seconds()))
+        !self.is_flushed_or_covered(record) && (guards || !record.expiry().expired(self.now.seconds()))
     }
 }
 

@@ -31,7 +31,7 @@ impl Engine {
         for line in 0..self.index.count {
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
-                let is_gone = record.is_tombstone() || record.version() < self.fence || self.is_covered(record);
+                let is_gone = record.is_tombstone() || self.is_flushed_or_covered(record);
                 if !is_gone && record.expiry() != Expiry::NEVER && record.typing() == Typing::default() {
                     locations.push(slot.location());
                 }

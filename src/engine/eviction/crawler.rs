@@ -71,7 +71,7 @@ impl Engine {
             let (mut earliest_s, mut survivors) = (self.counts.earliest_crawled_s, Vec::new());
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
-                if record.has_ended(now) || record.version() < self.fence || self.is_covered(record) {
+                if record.has_ended(now) || self.is_flushed_or_covered(record) {
                     dead.push(slot.location());
                 } else if !record.is_tombstone() {
                     earliest_s = earliest_s.min(expiry_max_of(record.expiry()));

@@ -211,7 +211,7 @@ impl Engine {
 
     fn is_dead(&self, location: Location, now: Timestamp) -> bool {
         let record = self.log.record(location);
-        record.has_ended(now) || record.version() < self.fence || self.is_covered(record)
+        record.has_ended(now) || self.is_flushed_or_covered(record)
     }
 
     /// Turns a long packed form from another node into a structure, so that it is not copied for each field that expires.

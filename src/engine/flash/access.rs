@@ -203,7 +203,7 @@ impl Engine {
         let location = self.index.slot(place).location();
         let record = self.log.record(location);
         let stub = record.stub()?;
-        let is_readable = !record.has_ended(self.now) && record.version() >= self.fence && !self.is_covered(record);
+        let is_readable = !record.has_ended(self.now) && !self.is_flushed_or_covered(record);
         is_readable.then_some(ColdItem { found: Found { place, location }, hash, stub })
     }
 

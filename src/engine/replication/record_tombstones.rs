@@ -122,6 +122,12 @@ impl Engine {
         item.version() < self.covers.newest && self.has_cover(item.key(), item.version())
     }
 
+    /// Whether a flush or a cover hides this stored item.
+    #[inline(always)]
+    pub(in crate::engine) fn is_flushed_or_covered(&self, item: item::Record<'_>) -> bool {
+        item.version() < self.fence || self.is_covered(item)
+    }
+
     #[cold]
     fn has_cover(&self, key: &[u8], version: Version) -> bool {
         Record::of_tagged(key).is_some_and(|record| version < self.covers.version_of(record))

@@ -206,8 +206,7 @@ impl Engine {
         let place = self.index.find(hash, |location| self.log.record(location).key() == key)?;
         let location = self.index.slot(place).location();
         let record = self.log.record(location);
-        let is_hidden =
-            record.is_tombstone() || record.has_ended(self.now) || record.version() < self.fence || self.is_covered(record);
+        let is_hidden = record.is_tombstone() || record.has_ended(self.now) || self.is_flushed_or_covered(record);
         (!is_hidden).then_some(Found { place, location })
     }
 
