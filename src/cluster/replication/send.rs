@@ -466,10 +466,14 @@ impl Sending {
 /// Sends the next parts of a replica, as many as its window allows.
 fn advance(turn: &mut Turn<'_>, serial: u32) {
     let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
-    let Cluster { parts, requests, links, backlog, .. } = &mut *turn.cluster;
-    let Some(place) = parts.sending.iter().position(|sending| sending.serial == serial) else { return };
-    let sending = &mut parts.sending[place];
-    while sending.under_way < sending.window() {
+    let Some(place) = turn.cluster.parts.sending.iter().position(|sending| sending.serial == serial) else { return };
+    loop {
+        let Cluster { parts, requests, links, .. } = &mut *turn.cluster;
+        let sending = &mut parts.sending[place];
+        parts.space.clear();
+        if sending.under_way >= sending.window() {
+            return parts.space.shrink_to(2 * PART_BYTES);
+        }
         let replica = turn.engine.header_of(&Key::new(&sending.key), turn.now);
         let Some((replica, large)) = replica.and_then(|replica| match replica.value {
             Value::Large(large) if replica.version == sending.version => Some((replica, large)),
@@ -479,24 +483,8 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
             parts.failed.extend(parts.sending.swap_remove(place).waiting);
             return;
         };
-        parts.space.clear();
-        if let Some(mut cursor) = sending.catch_up {
-            let (base, is_read) =
-                (cursor.version, backlog.read(replica.key.whole_hash(), &mut cursor, PART_BYTES, &mut parts.space));
-            if !is_read || cursor.version > sending.version || links.fit(sending.node, parts.space.len()) != Fit::Fits {
-                sending.offers_count = 0;
-                sending.begin(&mut parts.serial, sending.version);
-                continue;
-            }
-            let is_last = cursor.version == sending.version;
-            (sending.catch_up, sending.stage) = (Some(cursor), if is_last { Stage::Ends } else { Stage::Goes });
-            let request =
-                Request::with_value(sending.link, Kind::Change, Value::Bytes(&parts.space), Purpose::Part(sending.serial));
-            let (replica, along) =
-                (Replica { version: cursor.version, ..replica }, sending.along.of_part(is_last, committed_through));
-            let request = request.replayed_if(is_last && sending.along.is_replayed);
-            requests.send(links, request, moment, |output| frame::write_change(base, &replica, along, output));
-            sending.under_way += 1;
+        if let Some(cursor) = sending.catch_up {
+            send_deltas(turn.cluster, place, replica, cursor, committed_through, moment);
             continue;
         }
         let is_first = sending.stage == Stage::Begins;
@@ -521,8 +509,32 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
         requests.send(links, request, moment, |output| frame::write_part(large.packed_bytes(), &replica, along, output));
         sending.under_way += 1;
     }
-    parts.space.clear();
-    parts.space.shrink_to(2 * PART_BYTES);
+}
+
+/// Sends the next deltas of a transfer from the backlog. If that lacks them, the transfer begins again with the whole replica.
+fn send_deltas(
+    cluster: &mut Cluster,
+    place: usize,
+    replica: Replica<'_>,
+    mut cursor: Cursor,
+    committed_through: Version,
+    moment: Moment,
+) {
+    let Cluster { parts, requests, links, backlog, .. } = cluster;
+    let sending = &mut parts.sending[place];
+    let (base, is_read) = (cursor.version, backlog.read(replica.key.whole_hash(), &mut cursor, PART_BYTES, &mut parts.space));
+    if !is_read || cursor.version > sending.version || links.fit(sending.node, parts.space.len()) != Fit::Fits {
+        sending.offers_count = 0;
+        sending.begin(&mut parts.serial, sending.version);
+        return;
+    }
+    let is_last = cursor.version == sending.version;
+    (sending.catch_up, sending.stage) = (Some(cursor), if is_last { Stage::Ends } else { Stage::Goes });
+    let request = Request::with_value(sending.link, Kind::Change, Value::Bytes(&parts.space), Purpose::Part(sending.serial));
+    let (replica, along) = (Replica { version: cursor.version, ..replica }, sending.along.of_part(is_last, committed_through));
+    let request = request.replayed_if(is_last && sending.along.is_replayed);
+    requests.send(links, request, moment, |output| frame::write_change(base, &replica, along, output));
+    sending.under_way += 1;
 }
 
 /// Handles the response to a part. Returns the requests whose wait it ends.
