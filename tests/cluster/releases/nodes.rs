@@ -31,7 +31,13 @@ impl Nodes {
         let folder = Folder::new();
         std::fs::write(folder.path().join("secret"), "swordfish under the bridge of sighs\n").unwrap();
         let mut ring = Self { membership, ring: Ring::unstarted(nodes.len()), folder };
-        nodes.iter().enumerate().for_each(|(node, (program, options))| ring.spawn(node, program, options));
+        for (node, (program, options)) in nodes.iter().enumerate() {
+            ring.spawn(node, program, options);
+            // A node of 0.1.0 publishes to the wrong members once one with a lesser id has joined after it.
+            if membership == Membership::Table && node > 0 {
+                ring.operate(node::program(), node, &["wait", "settled", "60"]);
+            }
+        }
         ring.settle(nodes.len() - 1);
         ring
     }
