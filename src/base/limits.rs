@@ -401,7 +401,7 @@ pub(crate) fn changes_bytes_max(packed_bytes: usize) -> usize {
 /// Answers that wait to be sent over one link of another node, in bytes, beyond which its next requests wait.
 pub const PEER_OUTPUT_BYTES_MAX: usize = 512 << 10;
 
-/// How long a node may take to accept a link, in milliseconds.
+/// How long a node may take for each step of accepting a link, in milliseconds.
 pub const PEER_CONNECT_MS_MAX: u64 = 500;
 
 /// Silence of a node that owes an answer after which it counts as away, in milliseconds.

@@ -15,9 +15,8 @@
 //! Lives here: these frames, and the last reports of each peer. Not here: leases (`leases`), the verdict on a slow peer
 //! (`links::probation`), the commands that the reports allow (`coordinator::majority`).
 
-use std::collections::BTreeMap;
-
 use super::links::{LinkId, Links, Symptom};
+use super::mistakes::planted;
 use super::replication::commit;
 use super::state::requests::{Purpose, Request};
 use super::view::{PeerId, View};
@@ -35,8 +34,17 @@ use crate::version::Version;
 pub(super) struct FailureReports {
     /// By link; only those of a core with kept keys or a failed log.
     received: Vec<PeerReport>,
-    /// For each node that we have reported as down, the time until which another node may act on that.
-    reported_until: BTreeMap<PeerId, Monotonic>,
+    /// By node.
+    given: Vec<OwnReport>,
+}
+
+/// This core's last statements on a node. They never count at the same time, so that the node and its stand-in never both execute.
+#[derive(Clone, Copy, Default)]
+struct OwnReport {
+    /// The node may count on this core's vote until then.
+    up_until: Monotonic,
+    /// A stand-in may write in the node's place until then.
+    down_until: Monotonic,
 }
 
 /// The last statements of the core at the other end of a link.
@@ -50,6 +58,8 @@ struct PeerReport {
     down: Vec<PeerId>,
     /// The last time that it called this node down, or that the link was lost, so that it may have done so unheard.
     parted_at: Monotonic,
+    /// The start of its present run of votes for this node, each of which has arrived while the one before counted.
+    accepts_since: Option<Monotonic>,
 }
 
 /// A peer's last word on one question. It counts for one lease from the request.
@@ -60,8 +70,8 @@ struct Statement {
     denied_since: Option<Monotonic>,
 }
 
-/// A peer's position on a question.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A peer's position on a question. The greatest of several votes is their joint result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Vote {
     Yes,
     /// It has not answered recently, or may be about to change its answer.
@@ -121,11 +131,7 @@ impl FailureReports {
     }
 
     fn of_mut(&mut self, link: LinkId) -> &mut PeerReport {
-        let index = link.0 as usize;
-        if index >= self.received.len() {
-            self.received.resize_with(index + 1, PeerReport::default);
-        }
-        &mut self.received[index]
+        entry(&mut self.received, link.0 as usize)
     }
 
     /// Handles the loss of a link that was up.
@@ -136,6 +142,11 @@ impl FailureReports {
     /// Whether the core at the other end of a link may have treated this node as down after a time, whatever it says now.
     pub(super) fn has_parted_since(&self, link: LinkId, since: Monotonic) -> bool {
         self.of(link).is_some_and(|report| report.parted_at > since)
+    }
+
+    /// Whether the core at the other end of a link has treated this node as up from a time until its last response.
+    pub(super) fn has_accepted_since(&self, link: LinkId, since: Monotonic) -> bool {
+        self.of(link).and_then(|report| report.accepts_since).is_some_and(|start| start <= since)
     }
 
     /// Whether the last response over a link, however old, said that this node is down.
@@ -215,30 +226,37 @@ fn is_up_elsewhere(turn: &mut Turn<'_>) -> bool {
 
 /// Encodes those of the listed nodes that are down for this core too.
 fn confirm(turn: &mut Turn<'_>, listed: Vec<PeerId>) -> Vec<u8> {
-    let (at, me, mut confirmed) = (turn.at, turn.me(), Vec::new());
-    let Cluster { links, leases, failure_reports, active_at, .. } = &mut *turn.cluster;
+    let (me, mut confirmed) = (turn.me(), Vec::new());
     for node in listed.into_iter().filter(|&node| node != me) {
-        if links.overlapping(node).all(|link| links.is_given_up(link)) && at >= leases.granted_until(node) {
-            failure_reports.reported_until.insert(node, at + limits::PEER_LEASE_MS);
+        let links = &turn.cluster.links;
+        if links.overlapping(node).all(|link| links.is_given_up(link)) && withdraw_vote(turn, node) {
             confirmed.push(node);
         } else {
             // An idle core would never find out.
-            *active_at = at;
-            links.suspect(node, at);
+            turn.cluster.active_at = turn.at;
+            turn.cluster.links.suspect(node, turn.at);
         }
     }
     encode(&turn.cluster.view, confirmed.into_iter())
 }
 
-/// The hop count of a `Done` or `Found` to a node, which says whether that node counts as down here.
-pub(super) fn hops_for(turn: &Turn<'_>, node: Option<PeerId>) -> u8 {
-    let Cluster { links, failure_reports, .. } = &*turn.cluster;
-    let is_down = |node: PeerId| {
-        let is_reported = failure_reports.reported_until.get(&node).is_some_and(|&until| turn.at < until);
-        (is_reported || links.is_given_up(links.link_of(node, turn.own_hash(), turn.buckets())))
-            && links.has_failure_reports(node)
-    };
-    if node.is_some_and(is_down) { frame::HOPS_RECEIVER_DOWN } else { 0 }
+/// Votes against a node for as long as a stand-in may act on this. Returns whether the earlier votes and leases for it have ended.
+pub(super) fn withdraw_vote(turn: &mut Turn<'_>, node: PeerId) -> bool {
+    let report = entry(&mut turn.cluster.failure_reports.given, node.index());
+    report.down_until = turn.at + limits::PEER_LEASE_MS + REPLICA_TRAVEL_MS;
+    turn.at >= report.up_until.max(turn.cluster.leases.granted_until(node))
+}
+
+/// Votes on a node. Returns the hop count of a `Done` or `Found` to it, which says whether it counts as down here.
+pub(super) fn vote_on(turn: &mut Turn<'_>, node: Option<PeerId>) -> u8 {
+    let Some(node) = node.filter(|&node| turn.cluster.links.has_failure_reports(node)) else { return 0 };
+    let link = turn.cluster.links.link_of(node, turn.own_hash(), turn.buckets());
+    let report = entry(&mut turn.cluster.failure_reports.given, node.index());
+    if turn.at < report.down_until || turn.cluster.links.is_given_up(link) {
+        return frame::HOPS_RECEIVER_DOWN;
+    }
+    report.up_until = turn.at + limits::PEER_LEASE_MS;
+    0
 }
 
 /// The flag that has the other nodes fail this core's keys over. With one replica they would be lost; and a change of the ring must
@@ -257,13 +275,21 @@ pub(super) fn symptom_of(turn: &Turn<'_>, link: LinkId, response: &Frame<'_>, se
     turn.cluster.links.is_late(link, sent_at, turn.at).then_some(Symptom::Late)
 }
 
-/// Records the reports in a `Done` or `Found`.
+/// Records the reports in a `Done` or `Found`. Call it before the lease of that response is recorded.
 pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'_>, purpose: &Purpose, sent_at: Monotonic) {
     if !turn.engine.has_precious() && !turn.engine.has_failed_log() {
         return;
     }
-    let Cluster { view, links, failure_reports, .. } = &mut *turn.cluster;
-    let (report, is_accepted) = (failure_reports.of_mut(link), response.head.hops != frame::HOPS_RECEIVER_DOWN);
+    let Cluster { view, links, leases, operations, failure_reports, options, .. } = &mut *turn.cluster;
+    let is_accepted = response.head.hops != frame::HOPS_RECEIVER_DOWN;
+    if is_accepted && failure_reports.has_rejected_us(link) && !planted!(options, ReadsOutliveRejection) {
+        // The peer has taken a stand-in's writes until now, so its earlier responses may be stale.
+        leases.end(link);
+        operations.outdate_reads(false);
+    }
+    let report = failure_reports.of_mut(link);
+    let unbroken_since = report.accepts_since.filter(|_| turn.at < report.accepts_us.valid_until);
+    report.accepts_since = is_accepted.then(|| unbroken_since.unwrap_or(turn.at));
     report.accepts_us.note(is_accepted, sent_at);
     if !is_accepted {
         report.parted_at = turn.at;
@@ -290,6 +316,16 @@ fn decode(view: &View, frame: &Frame<'_>) -> Vec<PeerId> {
     hashes.filter_map(|bytes| view.peer_with_hash(u64::from_le_bytes(*bytes))).collect()
 }
 
+/// An entry of a table that grows on demand.
+fn entry<T: Default>(table: &mut Vec<T>, index: usize) -> &mut T {
+    if index >= table.len() {
+        table.resize_with(index + 1, T::default);
+    }
+    &mut table[index]
+}
+
+/// The time in which the last write of a stand-in reaches the other nodes, in milliseconds: half of the longest good round trip.
+const REPLICA_TRAVEL_MS: u64 = (limits::PEER_LEASE_MS - limits::PEER_PING_MS) / 2;
 /// Most nodes in a list: half of the largest ring.
 const LIST_COUNT_MAX: usize = 512;
 const _: () = assert!(8 * LIST_COUNT_MAX <= limits::INLINE_VALUE_BYTES_MAX);

@@ -278,4 +278,10 @@ pub enum Mistake {
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,
+    /// A node that the majority takes back builds on the values that it has read while it counted as down.
+    #[cfg(feature = "planted_faults")]
+    ReadsOutliveRejection,
+    /// A node that the majority takes back builds on its old values, though it reaches none of the nodes that have stood in for it.
+    #[cfg(feature = "planted_faults")]
+    StandInsUnread,
 }

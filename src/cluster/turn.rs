@@ -308,7 +308,7 @@ impl Turn<'_> {
             let answered = self.cluster.answered(link, frame.head.id, self.at);
             let sent_at = answered.ok_or(FrameError("an answer that nobody waits for"))?.sent_at;
             let symptom = heartbeat::symptom_of(self, link, frame, sent_at);
-            self.cluster.links.score_trial(link, symptom, frame::DoneFlags::of(&frame.head), self.at)
+            self.cluster.links.score_trial(link, symptom, frame::DoneFlags::of(&frame.head), sent_at, self.at)
         };
         if is_over {
             self.cluster.links.hang_up(link);
@@ -316,6 +316,12 @@ impl Turn<'_> {
             self.cluster.links.probe(link, self.at);
         }
         Ok(())
+    }
+
+    /// `Links::on_handshake_bytes`, for the simulator.
+    #[cfg(feature = "planted_faults")]
+    pub fn handle_handshake_bytes(&mut self, link: LinkId) {
+        self.cluster.links.on_handshake_bytes(link, self.at);
     }
 
     /// A link of ours is up.
@@ -485,10 +491,7 @@ impl Turn<'_> {
         (self.cluster.ticked_at, self.cluster.latest_time) = (self.at, self.cluster.latest_time.max(self.now));
         self.adapt_window(passed_ms);
         for link in self.cluster.links.timed_out(self.at) {
-            if !self.cluster.links.is_draining(link) {
-                self.cluster.links.hang_up(link);
-            }
-            self.lose_link(link, "it does not answer", Links::down);
+            self.time_out(link);
         }
         cross_core::release_replaced(self);
         if self.cluster.leases.may_omit_uncommitted(self.at) {
@@ -527,6 +530,18 @@ impl Turn<'_> {
         conflicts::delivery::tick(self);
         watermark::tick(self);
         hint_log::tick(self);
+    }
+
+    /// Closes a link that was silent or drained, or not made in time.
+    fn time_out(&mut self, link: LinkId) {
+        match self.cluster.links.link(link).state {
+            // The probation of another link to its node has closed it.
+            LinkState::Down(_) => return,
+            LinkState::Draining(_) => {}
+            _ if self.cluster.links.is_too_slow_to_connect(link, self.at) => return self.begin_probation(link, Symptom::Late),
+            _ => self.cluster.links.hang_up(link),
+        }
+        self.lose_link(link, "it does not answer", Links::down);
     }
 
     /// Adapts the window of this core's clients to the time since the last tick.

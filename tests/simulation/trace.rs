@@ -5,7 +5,7 @@
 use pbcache::key::Key;
 use pbcache::peer::frame::{self, Frame, Horizon};
 
-use super::world::World;
+use super::world::{Connection, World};
 
 impl World {
     /// Prints which copies of the key that `SIMULATION_TRACE` names have changed.
@@ -23,14 +23,23 @@ impl World {
         }
     }
 
+    /// Prints an event of a link.
+    pub(super) fn trace_link(&self, connection: usize, event: &str) {
+        let Connection { from, to, .. } = self.connections[connection];
+        if self.traced.is_some() {
+            println!("{} link {}.{} -> {}.{} {event}", self.now, from.0, from.1, to.0, to.1);
+        }
+    }
+
     /// Prints what passes about the key that `SIMULATION_TRACE` names.
     pub(super) fn trace(&self, source: (usize, u16), target: (usize, u16), frame: &Frame<'_>) {
         let Some(key) = &self.traced else { return };
         let value = frame.value.to_vec();
         let about = frame.meta.windows(key.len()).chain(value.windows(key.len())).any(|part| part == key.as_bytes());
         let horizon = Horizon::at(self.clock(target.0));
-        let copy =
-            frame::read_replica(frame.meta, frame.value, horizon).ok().filter(|put| put.replica.key.bytes == key.as_bytes());
+        let copy = frame::read_replica(frame.meta, frame.value, horizon)
+            .ok()
+            .filter(|put| put.replica.key.bytes.ends_with(key.as_bytes()));
         if about
             || matches!(frame.head.kind, frame::Kind::PutDone | frame::Kind::Begin | frame::Kind::Purged | frame::Kind::Fence)
         {

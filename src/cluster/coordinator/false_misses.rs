@@ -107,9 +107,9 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
 
 /// Whether this owner was paused, and has not since heard from any of the nodes that received the key's replicas meanwhile.
 fn may_have_missed_writes(turn: &Turn<'_>, hash: u64, answered: &[PeerId]) -> bool {
-    let Cluster { view, links, leases, standstill, .. } = &*turn.cluster;
+    let Cluster { links, leases, standstill, .. } = &*turn.cluster;
     let link_of = |node: PeerId| links.link_of(node, hash, turn.buckets());
-    let takers = || view.ranking(turn.bucket_of(hash)).filter(|&node| node != view.me).take(view.ring.redundancy());
+    let takers = || majority::stand_ins(turn, hash);
     let has_told = |node: PeerId| {
         answered.contains(&node) || (standstill.has_heard(link_of(node), leases) && !leases.has_announced(link_of(node), hash))
     };

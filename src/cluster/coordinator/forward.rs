@@ -57,10 +57,8 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
     if turn.cluster.links.is_draining(link) {
         return turn.cluster.operations.park(id);
     }
-    let Cluster { operations, links, requests, .. } = &*turn.cluster;
-    let has_room = requests.takes_command(links, link, operations.window()) && !operations.has_stalled_on(link);
     // A lock holder ignores the window: the requests that fill it may be waiting for its lock.
-    if !has_claim && !has_room {
+    if !has_claim && !has_room(turn.cluster, link) {
         return turn.cluster.operations.stall(id, Some(link));
     }
     if !mixed_versions::admit(turn, id, link) {
@@ -102,10 +100,8 @@ pub(super) fn send_plain(
     link: LinkId,
 ) -> bool {
     let moment = turn.moment();
+    let is_open = turn.cluster.links.link(link).state == LinkState::Up && has_room(turn.cluster, link);
     let Cluster { operations, links, requests, figures, .. } = &mut *turn.cluster;
-    let is_open = links.link(link).state == LinkState::Up
-        && requests.takes_command(links, link, operations.window())
-        && !operations.has_stalled_on(link);
     let is_understood = !matches!(command.verb, Verb::Call(_)) || links.other_tables(link).is_none();
     if !(is_open && is_understood && (command.verb.effect() == Effect::Pure || links.may_execute(link, moment.at))) {
         return false;
@@ -126,6 +122,12 @@ pub(super) fn send_plain(
     requests.execute(links, link, attempt.id, forward, moment);
     figures.forwarded += 1;
     true
+}
+
+/// Whether a link takes a command now, and no earlier one waits for it.
+#[inline(always)]
+fn has_room(Cluster { operations, links, requests, .. }: &Cluster, link: LinkId) -> bool {
+    requests.takes_command(links, link, operations.window()) && !operations.has_stalled_on(link)
 }
 
 /// Handles the reply to a forwarded command, or its rejection.

@@ -3,11 +3,12 @@
 //! ```text
 //!   before a command   more than half of the data nodes treat this node as up          else it is refused
 //!   at a stand-in      every reachable node has also declared the nodes ahead down     else it is refused
+//!   after a return     it reaches one of its own stand-ins, or no reachable node does  else it is refused
 //!   before its reply   another node has the write, and the majority has never left     else it "may have been executed"
 //! ```
 //!
-//! A node that has told a stand-in that the coordinator is down tells the coordinator so too, for as long as the stand-in may act
-//! on it (`heartbeat`). Any two majorities share a node, so at most one of the two executes. This is no consensus: nothing is
+//! A stand-in, and each node that has told it that the coordinator is down, tells the coordinator so too, for as long as the stand-in may act
+//! (`heartbeat`). Any two majorities share a node, so at most one of the two executes. This is no consensus: nothing is
 //! rolled back, and plain sets and deletes are not concerned.
 //!
 //! Lives here: these rules. Not here: the reports of the peers (`heartbeat`), the commands that need them (`false_misses`).
@@ -59,34 +60,56 @@ pub(in crate::cluster) fn note_contested(turn: &mut Turn<'_>) {
 }
 
 /// Judges a command on a key to which the rules apply. Its peers have been read.
-pub(super) fn judge(turn: &Turn<'_>, hash: u64) -> Verdict {
-    let Cluster { view, links, failure_reports, options, .. } = &*turn.cluster;
+pub(super) fn judge(turn: &mut Turn<'_>, hash: u64) -> Verdict {
+    let Cluster { view, links, options, .. } = &*turn.cluster;
     let majority = vote(turn, hash, turn.at);
     if majority == Vote::No {
         return Verdict::Refuse;
     }
-    let mut is_open = majority == Vote::Open;
-    let ahead = view.ranking(turn.bucket_of(hash)).take_while(|&node| node != view.me);
+    let is_given_up = |node: &PeerId| links.is_given_up(link_to(turn, *node, hash));
     // A node that has announced its stop coordinates nothing.
-    for node in ahead.filter(|&node| !links.has_ended(node) && !planted!(options, StandInUnconfirmed)) {
-        if !links.is_given_up(link_to(turn, node, hash)) {
-            // While views differ, the two nodes would pass the command back and forth.
-            if turn.cluster.is_changing() {
-                continue;
-            }
-            return Verdict::Reroute;
-        }
-        let witnesses =
-            links.others().filter(|&other| links.has_failure_reports(other)).map(|other| link_to(turn, other, hash));
-        for link in witnesses.filter(|&link| !links.is_given_up(link)) {
-            match failure_reports.confirms_down(links, link, node, turn.at) {
-                Vote::Yes => {}
-                Vote::Open => is_open = true,
-                Vote::No => return Verdict::Refuse,
-            }
-        }
+    let is_rival = |node: &PeerId| !links.has_ended(*node) && !planted!(options, StandInUnconfirmed);
+    let ahead = || view.ranking(turn.bucket_of(hash)).take_while(|&node| node != view.me).filter(is_rival);
+    // While views differ, the two nodes would pass the command back and forth.
+    if !turn.cluster.is_changing() && !ahead().all(|node| is_given_up(&node)) {
+        return Verdict::Reroute;
     }
-    if is_open { Verdict::Wait } else { Verdict::Execute }
+    let replaced: Vec<PeerId> = ahead().filter(is_given_up).collect();
+    let is_informed = stand_ins(turn, hash).any(|node| !is_given_up(&node) || was_never_replaced(turn, node, hash));
+    let unread = stand_ins(turn, hash).filter(|node| !is_informed && is_rival(node) && !planted!(options, StandInsUnread));
+    let confirmations = replaced.iter().copied().chain(unread).map(|node| confirmation(turn, node, hash));
+    match confirmations.fold(majority, Vote::max) {
+        // This node votes too, and its links for other keys may be up.
+        Vote::Yes if replaced.into_iter().all(|node| heartbeat::withdraw_vote(turn, node)) => Verdict::Execute,
+        Vote::Yes | Vote::Open => Verdict::Wait,
+        Vote::No => Verdict::Refuse,
+    }
+}
+
+/// The nodes that get a key's writes while this one counts as down. In a ring of five, a majority need not have one of them.
+pub(super) fn stand_ins<'a>(turn: &'a Turn<'_>, hash: u64) -> impl Iterator<Item = PeerId> + 'a {
+    let view = &turn.cluster.view;
+    view.ranking(turn.bucket_of(hash)).filter(|&node| node != view.me).take(view.ring.redundancy())
+}
+
+/// Whether every witness has treated this node as up since a stand-in last said that it has nothing newer of a key.
+fn was_never_replaced(turn: &Turn<'_>, stand_in: PeerId, hash: u64) -> bool {
+    let (Cluster { leases, failure_reports, .. }, link) = (&*turn.cluster, link_to(turn, stand_in, hash));
+    !leases.has_announced(link, hash)
+        && witnesses(turn, hash).all(|witness| failure_reports.has_accepted_since(witness, leases.granted_from(link)))
+}
+
+/// Whether every witness treats a node as down.
+fn confirmation(turn: &Turn<'_>, node: PeerId, hash: u64) -> Vote {
+    let Cluster { links, failure_reports, .. } = &*turn.cluster;
+    witnesses(turn, hash).map(|link| failure_reports.confirms_down(links, link, node, turn.at)).fold(Vote::Yes, Vote::max)
+}
+
+/// The links to the reachable nodes that report failures.
+fn witnesses<'a>(turn: &'a Turn<'_>, hash: u64) -> impl Iterator<Item = LinkId> + 'a {
+    let links = &turn.cluster.links;
+    let reporting = links.others().filter(|&node| links.has_failure_reports(node));
+    reporting.map(move |node| link_to(turn, node, hash)).filter(|&link| !links.is_given_up(link))
 }
 
 /// Whether this node is in the majority, and has been `since`: one that has taken it back may have built on the key meanwhile. During a
@@ -102,7 +125,7 @@ pub(in crate::cluster) fn vote(turn: &Turn<'_>, hash: u64, since: Monotonic) -> 
     }
     let serving = vote_of(turn, hash, since, |node| view.index_of(node).is_some());
     let next = view.target.as_ref().map_or(Vote::Yes, |target| vote_of(turn, hash, since, |node| target.has(node)));
-    [Vote::No, Vote::Open].into_iter().find(|vote| [serving, next].contains(vote)).unwrap_or(Vote::Yes)
+    serving.max(next)
 }
 
 /// The vote of the nodes of one layout.

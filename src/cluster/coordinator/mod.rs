@@ -632,7 +632,7 @@ fn begin_again(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Whether the rules for kept keys let a request be executed now. If not, it waits, goes elsewhere or fails.
 fn has_majority(turn: &mut Turn<'_>, id: OperationId) -> bool {
-    let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return false };
+    let Some(&mut Operation { hash, key_hash, hops, .. }) = turn.op(id) else { return false };
     if (majority::is_certain(turn) && first_owner(turn, hash) == Some(turn.me())) || !false_misses::needs_majority(turn, id) {
         return true;
     }
@@ -641,6 +641,8 @@ fn has_majority(turn: &mut Turn<'_>, id: OperationId) -> bool {
         majority::Verdict::Wait => {
             turn.cluster.active_now(turn.at);
             try_at_next_tick(turn, id);
+            // The senders of the requests behind this one may reach the key's coordinator by now.
+            turn.cluster.operations.idle(key_hash).into_iter().for_each(|id| reject::give_back_if_old(turn, id));
         }
         majority::Verdict::Reroute if hops >= HOPS_MAX => reject::give_back(turn, id),
         majority::Verdict::Reroute => begin_again(turn, id),

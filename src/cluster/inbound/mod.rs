@@ -453,7 +453,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     // This fetch reads the writes that are still being replicated: executed again, they would apply twice.
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
     let (flags, stamp) = (grant_lease(turn, from).bits() | reads::authority_flag(turn, &key).bits(), turn.stamp());
-    let hops = heartbeat::hops_for(turn, from.node);
+    let hops = heartbeat::vote_on(turn, from.node);
     let head = (Kind::Found, flags, hops, from.id);
     let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
     let (is_marked, is_precious) = (turn.engine.marks_copy(key.bytes, turn.now), turn.engine.is_precious(&key));
@@ -519,7 +519,7 @@ fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut B
 
 fn done_with(turn: &mut Turn<'_>, from: PeerRequest, version: Version, reports: &heartbeat::Response, output: &mut Buffer) {
     let flags = grant_lease(turn, from).bits() | (heartbeat::log_flag(turn) | reports.flags).bits();
-    let head = (Kind::Done, flags, heartbeat::hops_for(turn, from.node), from.id);
+    let head = (Kind::Done, flags, heartbeat::vote_on(turn, from.node), from.id);
     frame::write(output, head, turn.stamp(), Value::Bytes(&reports.down), |meta| frame::write_version(version, meta));
 }
 

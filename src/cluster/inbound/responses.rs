@@ -76,8 +76,8 @@ pub(in crate::cluster) fn respond(
                 turn.cluster.progress.note(link, ReportFlags::of(&frame.head));
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, &turn.cluster.operations, turn.at);
             }
-            update_lease(turn, link, frame, (&in_flight, shares_view));
             heartbeat::note_reports(turn, link, frame, &in_flight.purpose, in_flight.sent_at);
+            update_lease(turn, link, frame, (&in_flight, shares_view));
             unfit = score_heartbeat(turn, link, frame, &in_flight);
         }
         // A full link carries no heartbeats, but its commands come back as late. On another link they may have waited for a lock.
@@ -115,7 +115,7 @@ fn score_heartbeat(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, in_flig
         // A core that only forwards sends no heartbeats to the other peers, and could not compare.
         turn.cluster.active_now(turn.at);
     }
-    turn.cluster.links.score(link, symptom, turn.at).then_some(symptom?)
+    turn.cluster.links.score(link, symptom, in_flight.sent_at, turn.at)
 }
 
 /// Handles a response of a node that is stopping or has left the ring. Its leases and reports are ignored.

@@ -24,9 +24,9 @@ pub(super) struct Congestion {
 
 impl Congestion {
     /// Records a round trip, and returns whether it has used more than half of the room above the base.
-    fn judge(&mut self, round_trip_ms: u64, is_loaded: bool) -> bool {
+    fn judge(&mut self, round_trip_ms: u64, may_cause_queue: bool) -> bool {
         let base_ms = self.base_ms.map_or(round_trip_ms, |base_ms| base_ms.min(round_trip_ms));
-        let rise_ms = if is_loaded { 0 } else { (round_trip_ms - base_ms) / RISE_DIVISOR };
+        let rise_ms = if may_cause_queue { 0 } else { (round_trip_ms - base_ms) / RISE_DIVISOR };
         self.base_ms = Some(base_ms + rise_ms);
         round_trip_ms > base_ms.midpoint(ROUND_TRIP_MS_MAX).min(ROUND_TRIP_MS_MAX)
     }
@@ -39,10 +39,10 @@ impl Links {
         link: LinkId,
         sent_at: Monotonic,
         at: Monotonic,
-        is_loaded: bool,
+        may_cause_queue: bool,
     ) -> bool {
-        let activity = self.activity_mut(link);
-        sent_at > activity.busy_until && activity.congestion.judge(at - sent_at, is_loaded)
+        self.round_trip_ms(link, sent_at, at)
+            .is_some_and(|round_trip_ms| self.activity_mut(link).congestion.judge(round_trip_ms, may_cause_queue))
     }
 
     /// The number of forwarded commands in flight over a link.

@@ -43,6 +43,8 @@ pub(super) struct Activity {
     pub is_relaying: bool,
     /// When something was last heard, or expected from.
     pub heard_at: Monotonic,
+    /// The last arrival of a part of a handshake.
+    pub handshake_at: Monotonic,
     /// Until then silence is no failure: a long request is on its way, and heartbeats wait behind it.
     pub busy_until: Monotonic,
     /// The other core's clock when it was last heard, and when that was; 0 before.
@@ -120,6 +122,7 @@ impl Activity {
             is_ready: false,
             is_relaying: false,
             heard_at: Monotonic::LONG_AGO,
+            handshake_at: Monotonic::LONG_AGO,
             busy_until: Monotonic::LONG_AGO,
             their_ms: 0,
             their_ms_at: Monotonic::LONG_AGO,

@@ -14,6 +14,7 @@
 //!   send_buffer   the unsent frames of a link   capacity   the longest value that a node accepts
 //!   transfer      the time for a long value     probation  peers that are up, but slow or without a log
 //!   congestion    the queue of requests on a link
+//!   timers        timeouts, and the heartbeats that are due
 //! ```
 //!
 //! Only this module decides whether a node is reachable, and that never changes the ownership of keys. A node that makes contact
@@ -23,7 +24,7 @@
 //! `PEER_LEASE_MS` of that reading. After that time the command can go to another node, whatever happened to the link
 //! (`may_execute_until`). A long value has more time (`transfer`).
 //!
-//! Lives here: state, timeouts and backoff of links, their output. Not here: requests in flight (`state::requests`), the peers'
+//! Lives here: state and backoff of links, their output. Not here: requests in flight (`state::requests`), the peers'
 //! leases (`leases`), sockets.
 
 mod capacity;
@@ -32,13 +33,12 @@ mod link;
 mod probation;
 mod send_buffer;
 mod state;
+mod timers;
 mod transfer;
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-
-use arrayvec::ArrayVec;
 
 use super::view::{PeerId, View};
 use crate::buffer::Buffer;
@@ -205,7 +205,6 @@ impl Links {
         }
         self.down(link, at);
         self.reset(link, LinkState::Removed);
-        self.outputs.dial.retain(|&dial| dial != link);
     }
 
     /// Closes a link that is up or down and has no request in flight. It is connected again when it is needed.
@@ -784,24 +783,10 @@ impl Links {
         was_open
     }
 
-    /// Links that have timed out: silent, not made in time, or drained. The caller must close their sockets, and call `down`.
-    pub(super) fn timed_out(&mut self, at: Monotonic) -> ArrayVec<LinkId, 16> {
-        let (connect_ms, silence_ms) =
-            (limits::PEER_CONNECT_MS_MAX + self.extra_ms, limits::PEER_SILENCE_MS_MAX + self.extra_ms);
-        let is_timed_out = |(id, link): &(LinkId, &Link)| match link.state {
-            LinkState::Connecting(since) | LinkState::Probing(since) if !self.is_on_trial(*id) => at - since > connect_ms,
-            LinkState::Up | LinkState::Connecting(_) | LinkState::Probing(_) => {
-                let Activity { heard_at, busy_until, .. } = *self.activity(*id);
-                link.outstanding > 0 && at - heard_at > silence_ms && at > busy_until
-            }
-            LinkState::Draining(until) => (link.outstanding == 0 && !self.activity(*id).is_relaying) || at >= until,
-            LinkState::Idle | LinkState::Down(_) | LinkState::Removed => false,
-        };
-        self.used().filter(is_timed_out).map(|(id, _)| id).take(16).collect()
-    }
-
     /// Has the socket of a link closed, whatever its state.
     pub(super) fn hang_up(&mut self, link: LinkId) {
+        // Sockets are closed before new ones are made, so a pending one would outlive this.
+        self.outputs.dial.retain(|&dial| dial != link);
         self.outputs.hang_up.push_back(link);
     }
 
@@ -814,41 +799,6 @@ impl Links {
     /// Moves the pending actions on sockets to `outputs`.
     pub(super) fn poll_output(&mut self, outputs: &mut LinkOutputs) {
         std::mem::swap(&mut self.outputs, outputs);
-    }
-
-    /// Deducts `ms` milliseconds from the silence of all links.
-    pub(super) fn forgive_silence(&mut self, ms: u64, at: Monotonic) {
-        for &link in &self.used {
-            let link = &mut self.links[link.0 as usize];
-            let activity = link.activity_mut();
-            activity.heard_at = at.min(activity.heard_at + ms);
-            if let LinkState::Connecting(since) | LinkState::Probing(since) = &mut link.state {
-                *since = at.min(*since + ms);
-            }
-        }
-    }
-
-    /// Links that are due for a heartbeat: those on trial, and those that owe a response and are silent; with `active`, also those
-    /// that overlap with us.
-    pub(super) fn heartbeats_due(&mut self, active: bool, at: Monotonic) -> Vec<LinkId> {
-        let mut due = Vec::new();
-        if active {
-            for node in self.others() {
-                due.extend(self.overlapping(node).filter(|&link| self.is_heartbeat_due(link, at)));
-            }
-        }
-        let is_silent = |link| self.link(link).outstanding > 0 && at >= self.activity(link).heard_at + limits::PEER_PING_MS;
-        let silent = self.used.iter().copied().filter(|&link| is_silent(link) || self.is_on_trial(link));
-        let silent = silent.filter(|&link| self.is_heartbeat_due(link, at));
-        let silent: ArrayVec<LinkId, 16> = silent.filter(|link| !due.contains(link)).take(16).collect();
-        due.extend(silent);
-        due.iter().for_each(|&link| self.activity_mut(link).pinged_at = at);
-        due
-    }
-
-    fn is_heartbeat_due(&self, link: LinkId, at: Monotonic) -> bool {
-        (self.link(link).state == LinkState::Up || self.is_on_trial(link))
-            && at >= self.activity(link).pinged_at + limits::PEER_PING_MS
     }
 
     /// Connects the overlapping links that are idle, and retries those that are down. For a core that needs leases.

@@ -4,6 +4,8 @@
 //!   Up --bad heartbeats for 2 s, while a majority is healthy--> Down --handshake--> trial --good heartbeats for 5 s--> a new link
 //! ```
 //!
+//! Before it is closed, a link awaits the replies to its commands. A peer that is too slow for a handshake goes on probation too.
+//!
 //! Every request needs a lease or a response from each live peer within `PEER_LEASE_MS`, so one slow peer would stop the whole ring.
 //! On trial a link stays `Probing`: it carries only heartbeats, its peer counts as down, and contact from that peer changes nothing.
 //! A core that finds most peers late is the slow one, or the whole ring is busy, so it declares nobody down.
@@ -13,6 +15,7 @@
 //!
 //! Lives here: the score of a link's heartbeats, and its probation. Not here: the heartbeats (`heartbeat`), silence (`links`).
 
+use super::link::{Activity, Sign};
 use super::{LinkId, LinkState, Links};
 use crate::cluster::view::PeerId;
 use crate::limits;
@@ -35,7 +38,15 @@ pub(super) struct Health {
     judged_at: Monotonic,
     /// Until this time, another node is known to treat the peer as down.
     suspected_until: Monotonic,
+    exclusion: Option<Exclusion>,
     probation: Option<Probation>,
+}
+
+/// The decision to close a link. The link takes no new command, and stays up for the replies to those in flight.
+#[derive(Clone, Copy)]
+struct Exclusion {
+    symptom: Symptom,
+    deadline: Monotonic,
 }
 
 #[derive(Clone, Copy)]
@@ -71,35 +82,71 @@ impl Health {
 
     /// Handles the loss of the link. A probation outlasts it.
     pub(super) fn on_link_lost(&mut self) {
+        self.exclusion = None;
         self.probation.iter_mut().for_each(|probation| probation.good_since = None);
     }
 }
 
 impl Links {
-    /// Whether the response to a heartbeat has taken too long. A heartbeat may wait behind a long value.
+    /// Whether the response to a heartbeat has taken too long.
     pub(in crate::cluster) fn is_late(&self, link: LinkId, sent_at: Monotonic, at: Monotonic) -> bool {
-        at - sent_at > ROUND_TRIP_MS_MAX && sent_at > self.activity(link).busy_until
+        let is_suspect = at < self.activity(link).health.suspected_until && self.link(link).state == LinkState::Up;
+        let bound_ms = if is_suspect { SUSPECT_ROUND_TRIP_MS_MAX } else { ROUND_TRIP_MS_MAX };
+        self.round_trip_ms(link, sent_at, at).is_some_and(|round_trip_ms| round_trip_ms > bound_ms)
     }
 
-    /// Scores the response to a heartbeat over a link that is up. Returns whether its peer must be declared down.
-    pub(in crate::cluster) fn score(&mut self, link: LinkId, symptom: Option<Symptom>, at: Monotonic) -> bool {
+    /// The round trip of a request; `None` if it may have waited behind a long value.
+    pub(super) fn round_trip_ms(&self, link: LinkId, sent_at: Monotonic, at: Monotonic) -> Option<u64> {
+        (sent_at > self.activity(link).busy_until).then(|| at - sent_at)
+    }
+
+    /// Scores the response to a heartbeat over a link that is up. Returns a symptom if its peer must be declared down now.
+    pub(in crate::cluster) fn score(
+        &mut self,
+        link: LinkId,
+        symptom: Option<Symptom>,
+        sent_at: Monotonic,
+        at: Monotonic,
+    ) -> Option<Symptom> {
         let health = &mut self.activity_mut(link).health;
-        // After a pause many responses arrive at once, and count as one.
-        let passed_ms = (at - std::mem::replace(&mut health.judged_at, at)).min(2 * limits::PEER_PING_MS);
+        let passed_ms = (at - std::mem::replace(&mut health.judged_at, at)).min(RESPONSE_MS_MAX);
         let weight = if at < health.suspected_until { SUSPECT_WEIGHT } else { 1 };
         health.bad_ms = match symptom {
             None => health.bad_ms.saturating_sub(2 * passed_ms),
             Some(Symptom::Late) => (health.bad_ms + weight * passed_ms).min(BAD_MS_MAX),
             Some(Symptom::LogFailed) => BAD_MS_MAX,
         };
-        symptom.is_some() && health.bad_ms == BAD_MS_MAX && self.may_exclude(self.link(link).node, at)
+        if health.exclusion.is_none() && health.bad_ms == BAD_MS_MAX && self.may_exclude(self.link(link).node, sent_at, at) {
+            self.activity_mut(link).health.exclusion =
+                symptom.map(|symptom| Exclusion { symptom, deadline: at + REPLIES_MS_MAX });
+        }
+        let Exclusion { symptom, deadline } = self.activity(link).health.exclusion?;
+        (self.commands_count(link) == 0 || at >= deadline).then_some(symptom)
+    }
+
+    /// Whether a link is about to be closed because its peer is unfit.
+    #[inline(always)]
+    pub(in crate::cluster) fn is_excluded(&self, link: LinkId) -> bool {
+        self.activity(link).health.exclusion.is_some()
+    }
+
+    /// Whether a handshake that has timed out shows a slow peer: the peer had made contact, and another node treats it as down.
+    pub(in crate::cluster) fn is_too_slow_to_connect(&self, link: LinkId, at: Monotonic) -> bool {
+        let activity = self.activity(link);
+        matches!(self.link(link).state, LinkState::Probing(since) if since >= activity.reconnecting_since)
+            && activity.reconnecting == Some(Sign::Contact)
+            && at < activity.health.suspected_until
     }
 
     /// Whether the other nodes and this one are a healthy majority. A node of an older release would not learn that it is down.
-    fn may_exclude(&self, node: PeerId, at: Monotonic) -> bool {
+    fn may_exclude(&self, node: PeerId, sent_at: Monotonic, at: Monotonic) -> bool {
         let is_healthy = |link: LinkId| {
-            let health = &self.activity(link).health;
-            self.link(link).state == LinkState::Up && health.bad_ms < BAD_MS_MAX / 4 && at < health.judged_at + BAD_MS_MAX / 2
+            let Activity { health, up_at, .. } = self.activity(link);
+            // A link that is younger than the late heartbeat may only show that this node has recovered since.
+            self.link(link).state == LinkState::Up
+                && *up_at <= sent_at
+                && health.bad_ms < BAD_MS_MAX / 4
+                && at < health.judged_at + BAD_MS_MAX / 2
         };
         let healthy_count = self.others().filter(|&other| other != node && self.overlapping(other).all(is_healthy)).count();
         self.has_failure_reports(node) && 2 * (healthy_count + 1) > self.others.len() + 1
@@ -112,7 +159,8 @@ impl Links {
 
     /// Handles another node's report that a peer is down.
     pub(in crate::cluster) fn suspect(&mut self, node: PeerId, at: Monotonic) {
-        for link in self.overlapping(node).collect::<Vec<_>>() {
+        for core in self.overlap(node) {
+            let link = self.of_node(node)[core as usize];
             self.activity_mut(link).health.suspected_until = at + limits::PEER_LEASE_MS;
         }
     }
@@ -120,7 +168,11 @@ impl Links {
     /// Puts a link on probation. Returns the links to the same node that are being made again, which the caller must `give_up`.
     pub(in crate::cluster) fn begin_probation(&mut self, link: LinkId, symptom: Symptom) -> Vec<LinkId> {
         self.activity_mut(link).health.probation = Some(Probation { symptom, good_since: None });
-        self.of_node(self.link(link).node).iter().copied().filter(|&other| self.link(other).is_reconnecting()).collect()
+        self.of_node(self.link(link).node)
+            .iter()
+            .copied()
+            .filter(|&other| other != link && self.link(other).is_reconnecting())
+            .collect()
     }
 
     /// As `down`, for a link that is being made again: its node counts as down at once.
@@ -160,10 +212,12 @@ impl Links {
         link: LinkId,
         symptom: Option<Symptom>,
         flags: DoneFlags,
+        sent_at: Monotonic,
         at: Monotonic,
     ) -> bool {
         let has_other_link = self.of_node(self.link(link).node).iter().any(|&other| self.link(other).state == LinkState::Up);
-        let trial_ms = if has_other_link || flags.contains(DoneFlags::UP_ELSEWHERE) { SHORT_TRIAL_MS } else { TRIAL_MS };
+        let is_up_elsewhere = has_other_link || flags.contains(DoneFlags::UP_ELSEWHERE);
+        let trial_ms = if is_up_elsewhere && at - sent_at <= SUSPECT_ROUND_TRIP_MS_MAX { SHORT_TRIAL_MS } else { TRIAL_MS };
         let health = &mut self.activity_mut(link).health;
         if let Some(symptom) = symptom {
             health.probation = Some(Probation { symptom, good_since: Some(at) });
@@ -180,11 +234,18 @@ impl Links {
 
 /// The longest round trip of a good heartbeat, in milliseconds. Beyond it, a lease ends before the next one arrives.
 pub(super) const ROUND_TRIP_MS_MAX: u64 = limits::PEER_LEASE_MS - limits::PEER_PING_MS;
-/// The time for which responses may be late, in milliseconds. It is no shorter than any failure timeout, so a pause is never slowness,
-/// and ends before the requests that wait meanwhile.
+/// The same for a peer that another node treats as down, and for a short trial. With one bound, the nodes would never agree on a peer that is right at it.
+const SUSPECT_ROUND_TRIP_MS_MAX: u64 = ROUND_TRIP_MS_MAX * 9 / 10;
+/// The time for which an excluded link awaits replies, in milliseconds. A command takes up to three round trips.
+const REPLIES_MS_MAX: u64 = 4 * ROUND_TRIP_MS_MAX;
+/// The time for which responses may be late, in milliseconds. It ends before the requests that wait meanwhile.
 const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;
 /// A late response counts so many times while another node treats its sender as down. A core that was idle has only begun to score.
 const SUSPECT_WEIGHT: u64 = 4;
+/// The most time that one response stands for, in milliseconds. After a pause many arrive at once, and count as one.
+const RESPONSE_MS_MAX: u64 = 2 * limits::PEER_PING_MS;
+// One pause is never slowness.
+const _: () = assert!(SUSPECT_WEIGHT * RESPONSE_MS_MAX < BAD_MS_MAX);
 /// The time for which all responses of a trial must be good, in milliseconds.
 const TRIAL_MS: u64 = 5000;
 /// The same for a peer that another link or node treats as up.

@@ -92,6 +92,14 @@ pub(in crate::cluster) fn refuse_with(turn: &mut Turn<'_>, from: PeerRequest, fl
     frame::write(output, (Kind::Refused, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
 }
 
+/// Returns a waiting request of another node to its sender, if it arrived more than a lease ago.
+pub(in crate::cluster) fn give_back_if_old(turn: &mut Turn<'_>, id: OperationId) {
+    let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
+    if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
+        give_back(turn, id);
+    }
+}
+
 /// Returns a request to its sender unexecuted, because the sender may have given it up or must handle it itself. Also returns the
 /// requests that followed it before the sender knew.
 pub(in crate::cluster) fn give_back(turn: &mut Turn<'_>, id: OperationId) {

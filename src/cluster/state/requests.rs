@@ -228,7 +228,7 @@ impl Requests {
     /// once, they would be late again.
     #[inline]
     pub(in crate::cluster) fn takes_command(&self, links: &Links, link: LinkId, window: usize) -> bool {
-        self.has_room(links, link) && links.commands_count(link) < window
+        self.has_room(links, link) && links.commands_count(link) < window && !links.is_excluded(link)
     }
 
     /// Whether one more request may go over a link.

@@ -27,7 +27,6 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{Origin, PeerRequest, Turn};
 use crate::command::{Command, Error, Verb};
 use crate::key::Key;
-use crate::limits;
 use crate::peer::agreement::Feature;
 use crate::resp::errors::LOST_REPLY;
 use crate::time::Monotonic;
@@ -224,14 +223,13 @@ pub(in crate::cluster) fn release(turn: &mut Turn<'_>, key_hash: u64, token: u64
 /// Removes expired locks, and rejects the requests of other nodes that have waited long for a lock. After one rejection, a sender
 /// sends no other request on that key until all have returned, not even the holder's.
 pub(in crate::cluster) fn sweep(turn: &mut Turn<'_>) {
-    let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
     for key_hash in turn.cluster.holds.sweep(turn.at) {
         let is_kept = turn.cluster.holds.get(key_hash, turn.at).is_some_and(|hold| hold.is_kept);
         for id in turn.cluster.operations.idle(key_hash) {
             if is_kept && must_yield(turn, id) {
                 answer_lost(turn, id);
-            } else if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
-                reject::give_back(turn, id);
+            } else {
+                reject::give_back_if_old(turn, id);
             }
         }
     }

@@ -316,6 +316,9 @@ impl Peer {
         clients: &mut ReplySink<'_>,
     ) -> Result<bool, String> {
         if matches!(self.side, Side::Called { .. } | Side::Calling(_)) {
+            if let (&Side::Calling(link), false, Some(turn)) = (&self.side, fresh.is_empty(), context.turn()) {
+                turn.cluster.links.on_handshake_bytes(link, turn.at);
+            }
             let Some(upgrade) = &mut self.upgrade else { return Ok(false) };
             let Some(identity) = upgrade.handshake(&mut self.stream, fresh)? else { return Ok(false) };
             self.upgrade = None;

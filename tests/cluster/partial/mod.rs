@@ -116,14 +116,16 @@ fn a_slow_node_counts_as_down_until_it_is_quick_again() {
     assert!(!admin_get(admin, "/metrics").contains(fault));
 }
 
+/// Symptom: distant nodes never made a link over TLS. Cause: all round trips of a handshake had to fit into 0.5 s. The proxy does not
+/// delay TCP's own, so on a real network that limit was lower.
 #[test]
 #[ignore = "slow"]
-fn nodes_that_are_150_ms_apart_form_a_ring_over_tls() {
+fn nodes_that_are_170_ms_apart_form_a_ring_over_tls() {
     let folder = Folder::new();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "the secret of a ring on loopback").unwrap();
     let options = ["--cluster_tls", &format!("--cluster_secret_file={}", secret.display())];
-    let nodes = ProxiedRing::apart(&options, Duration::from_millis(75));
+    let nodes = ProxiedRing::apart(&options, Duration::from_millis(85));
     assert_eq!(ask_all(&nodes.ring, 2, 1, "INCR"), ["2"; KEYS_COUNT]);
 }
 

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use pbcache::call::databases::{Databases, Properties};
+
 use crate::world::World;
 
 const COUNTERS_COUNT: u64 = 12;
@@ -72,8 +74,9 @@ impl Request {
 }
 
 impl Load {
-    /// Creates every counter, and starts the clients.
+    /// Creates every counter in a kept database, and starts the clients.
     pub fn begin(world: &mut World) -> Self {
+        world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
         let clients_count = world.nodes.len() * CLIENTS_PER_NODE;
         let mut load = Self { requests: Vec::new(), latest: vec![None; clients_count], is_stopped: true };
         load.ask_all_counters(world, Action::Increment);
@@ -87,6 +90,9 @@ impl Load {
             for ((client, _), index, bytes) in std::mem::take(&mut world.answers) {
                 let request = &mut self.requests[index as usize];
                 (request.reply, request.answered_ms) = (Some(String::from_utf8(bytes).unwrap().trim_end().into()), world.now);
+                if world.traced.as_ref().is_some_and(|key| request.bytes().contains(key)) {
+                    println!("{} {}", world.now, describe(request));
+                }
                 self.latest[client].take_if(|latest| *latest == index as usize);
             }
             std::mem::take(&mut world.due).into_iter().for_each(|client| self.act(world, client));

@@ -16,7 +16,6 @@
 
 mod load;
 
-use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::Mistake;
 use pbcache::peer::agreement::Feature;
 
@@ -41,6 +40,12 @@ enum Fault {
     Distance(u64),
     /// The node is cut off and connected in turn, each for so many milliseconds.
     Flapping(u64),
+    /// After up to so many milliseconds, one of the node's links breaks, lags or recovers, again and again.
+    Erratic(u64),
+    /// The node reaches just enough others for a majority.
+    HalfConnected,
+    /// The node is cut off for so many milliseconds, and then half connected.
+    HalfHealed(u64),
     Pause,
     Crash,
 }
@@ -62,33 +67,48 @@ impl Fault {
         }
     }
 
+    /// Draws a fault on which the nodes disagree for long.
+    fn draw_disputed(random: &mut Random, _nodes_count: usize) -> Self {
+        match random.below(6) {
+            0 => Self::Slow(160 + random.below(500)),
+            1 => Self::Slow(193 + random.below(8)),
+            2 => Self::HalfHealed(600 + random.below(1500)),
+            _ => Self::Erratic(100 + random.below(1000)),
+        }
+    }
+
     /// Whether all that `source` sends to `target` is concerned.
-    fn hits(self, source: usize, target: usize) -> bool {
+    fn hits(self, source: usize, target: usize, nodes_count: usize) -> bool {
         match self {
             Self::Split(count) => (source < count) != (target < count),
             Self::Mute => source == 0,
+            Self::HalfConnected => source.min(target) == 0 && 2 * source.max(target) < nodes_count,
             Self::BrokenLink | Self::SlowLink(_) => source + target == 1,
-            Self::Slow(_) | Self::Flapping(_) => source == 0 || target == 0,
+            Self::Slow(_) | Self::Flapping(_) | Self::Erratic(_) | Self::HalfHealed(_) => source == 0 || target == 0,
             Self::Distance(_) => true,
             Self::Pause | Self::Crash => false,
         }
     }
 
     /// Whether a node must serve all keys.
-    fn spares(self, node: usize) -> bool {
+    fn spares(self, node: usize, nodes_count: usize) -> bool {
         match self {
             Self::Distance(_) => true,
             // Two nodes may have all replicas of a key. A node that comes and goes takes requests with it each time, like a crash.
-            Self::Split(2..) | Self::Flapping(_) => false,
+            Self::Split(2..) | Self::Flapping(_) | Self::Erratic(_) => false,
             Self::BrokenLink | Self::SlowLink(_) => node > 1,
+            // The node refuses a kept key while it reaches neither of the two that have stood in for it.
+            Self::HalfHealed(_) if nodes_count > 4 => false,
+            Self::HalfConnected | Self::HalfHealed(_) => 2 * node >= nodes_count,
             _ => node > 0,
         }
     }
 
     fn set_network(self, world: &mut World, is_on: bool) {
         let pairs = (0..world.nodes.len()).flat_map(|source| (0..world.nodes.len()).map(move |target| (source, target)));
-        for (source, target) in
-            pairs.filter(|&(source, target)| source != target && self.hits(source, target)).collect::<Vec<_>>()
+        for (source, target) in pairs
+            .filter(|&(source, target)| source != target && self.hits(source, target, world.nodes.len()))
+            .collect::<Vec<_>>()
         {
             match self {
                 Self::Slow(ms) | Self::SlowLink(ms) | Self::Distance(ms) => {
@@ -104,6 +124,11 @@ impl Fault {
         match self {
             Self::Pause => world.nodes[0].paused_until = end,
             Self::Crash => world.crash(0),
+            Self::Erratic(pause_ms_max) => return change_links(world, load, pause_ms_max, end),
+            Self::HalfHealed(split_ms) => {
+                Self::Split(1).happen(world, load, split_ms.min(length_ms));
+                return Self::HalfConnected.happen(world, load, end - world.now);
+            }
             _ => {}
         }
         let period_ms = if let Self::Flapping(ms) = self { ms } else { length_ms };
@@ -121,13 +146,27 @@ impl Fault {
     }
 }
 
+/// Changes the links of node 0 one by one, and heals them at the end.
+fn change_links(world: &mut World, load: &mut Load, pause_ms_max: u64, end: u64) {
+    while world.now < end {
+        let other = 1 + world.random.below(world.nodes.len() as u64 - 1) as usize;
+        let state = world.random.below(4);
+        let lag_ms = if state == 0 { world.random.below(350) } else { 0 };
+        for (source, target) in [(0, other), (other, 0)] {
+            (world.cut[source][target], world.lag_ms[source][target]) = (state > 1, lag_ms);
+        }
+        let pause_ms = 1 + world.random.below(pause_ms_max);
+        load.run(world, end.min(world.now + pause_ms));
+    }
+    [Fault::Split(1), Fault::Slow(0)].into_iter().for_each(|fault| fault.set_network(world, false));
+}
+
 /// The invariants that a ring breaks under a fault.
 fn broken_by(fault: Fault, length_ms: u64, plan: Plan, seed: u64) -> Vec<String> {
     broken_in(World::new(plan, seed), fault, length_ms)
 }
 
 fn broken_in(mut world: World, fault: Fault, length_ms: u64) -> Vec<String> {
-    world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
     let mut load = Load::begin(&mut world);
     let start = world.now + 500 + world.random.below(200);
     load.run(&mut world, start);
@@ -136,10 +175,10 @@ fn broken_in(mut world: World, fault: Fault, length_ms: u64) -> Vec<String> {
     // Longer than a probation.
     load.run(&mut world, end + 9000);
     let mut broken = load.finish(&mut world);
-    broken.extend(load.failures(start + 5000..end, |node, _| fault.spares(node)));
-    broken.extend(
-        load.failures(end.max(start + 5000)..u64::MAX, |node, kind| fault.spares(node) && kind != Kind::CachedInConflict),
-    );
+    broken.extend(load.failures(start + 5000..end, |node, _| fault.spares(node, world.nodes.len())));
+    broken.extend(load.failures(end.max(start + 5000)..u64::MAX, |node, kind| {
+        fault.spares(node, world.nodes.len()) && kind != Kind::CachedInConflict
+    }));
     let has_reports = world.nodes.iter().all(|node| node.build.has(Feature::FailureReports));
     if !has_reports && !matches!(fault, Fault::Crash | Fault::Pause) {
         broken.retain(|sentence| !["counters", "presence", "progress"].iter().any(|law| sentence.starts_with(law)));
@@ -150,13 +189,21 @@ fn broken_in(mut world: World, fault: Fault, length_ms: u64) -> Vec<String> {
 }
 
 fn run(seed: u64) -> Vec<String> {
+    run_drawn(seed, Fault::draw)
+}
+
+fn run_disputed(seed: u64) -> Vec<String> {
+    run_drawn(seed, Fault::draw_disputed)
+}
+
+fn run_drawn(seed: u64, draw: fn(&mut Random, usize) -> Fault) -> Vec<String> {
     let mut random = Random(seed);
     let nodes_count = 3 + random.below(3) as usize;
     let cores = (0..nodes_count).map(|_| 1 + random.below(3) as u16).collect();
     let skew_ms =
         (0..nodes_count).map(|_| if seed.is_multiple_of(2) { 0 } else { random.below(10_000) as i64 - 5000 }).collect();
     let plan = Plan { skew_ms, ..plan_of(cores, 2 + usize::from(random.below(4) == 0), None) };
-    let (fault, length_ms) = (Fault::draw(&mut random, nodes_count), [600, 1000, 3000, 7000, 7000][random.below(5) as usize]);
+    let (fault, length_ms) = (draw(&mut random, nodes_count), [600, 1000, 3000, 7000, 7000][random.below(5) as usize]);
     let lacking = [Feature::FailureReports, Feature::Backlog].get(random.below(8) as usize).copied();
     let (mut builds, older) = (vec![Build::current(1 << 20); nodes_count], random.below(nodes_count as u64) as usize);
     lacking.into_iter().for_each(|feature| builds[older] = Build::before(feature));
@@ -164,8 +211,23 @@ fn run(seed: u64) -> Vec<String> {
         "SIMULATION_SEED={seed}: {fault:?} for {length_ms} ms, cores {:?}, {} replicas, node {older} lacks {lacking:?}",
         plan.cores, plan.redundancy
     );
+    // A slow handoff leaves keys stale for longer.
+    let plan = Plan { handoff_rate: u32::from(matches!(fault, Fault::Erratic(_)) && seed.is_multiple_of(3)), ..plan };
     let broken = broken_in(World::of_builds(plan, builds, seed), fault, length_ms);
     broken.into_iter().take(2).map(|sentence| format!("{name}: {sentence}")).collect()
+}
+
+/// The invariants that a slow node breaks if only one other takes it back, and hands its keys off slowly.
+fn broken_by_late_return(mistake: Option<Mistake>, seed: u64) -> Vec<String> {
+    let mut world = World::new(Plan { handoff_rate: 1, ..plan_of(vec![3, 1, 1], 3, mistake) }, seed);
+    let mut load = Load::begin(&mut world);
+    Fault::BrokenLink.set_network(&mut world, true);
+    Fault::Slow(230).happen(&mut world, &mut load, 4000);
+    // Node 2 ends the probation meanwhile, and the stand-in learns that late.
+    world.lag_ms[2][1] = 130;
+    Fault::BrokenLink.happen(&mut world, &mut load, 7000);
+    world.lag_ms[2][1] = 0;
+    load.finish(&mut world)
 }
 
 /// The fault must break no invariant, and with the injected mistake the one that begins with `invariant`.
@@ -238,9 +300,65 @@ fn a_write_of_the_minority_is_not_acknowledged_when_the_split_heals() {
     assert_eq!(run(80_010_461), [""; 0]);
 }
 
+/// Symptom: counters gave numbers twice as a slow node recovered. Cause: it read a key while it counted as down, waited for the majority,
+/// and then built on that value, though the stand-in had written again. Cure: a node that is taken back reads again.
+#[test]
+fn a_node_that_is_taken_back_reads_again() {
+    let is_caught = |seed| {
+        broken_by_late_return(Some(Mistake::ReadsOutliveRejection), seed)
+            .iter()
+            .any(|sentence| sentence.starts_with("counters"))
+    };
+    assert_eq!(broken_by_late_return(None, seeds::first_that_breaks("counters", 7, is_caught)), [""; 0]);
+    assert_eq!(run(90_005_031), [""; 0]);
+}
+
+/// Symptom: counters fell back when a split of one node from four healed in part. Cause: that node had a majority without the two that
+/// had its keys. Cure: it refuses those keys.
+#[test]
+fn a_node_that_reaches_none_of_its_stand_ins_builds_on_no_old_value() {
+    check(Fault::HalfHealed(3000), 5, Mistake::StandInsUnread, "counters");
+}
+
+#[test]
+fn a_half_connected_node_that_was_never_replaced_serves_on() {
+    assert_eq!(broken_by(Fault::HalfConnected, 7000, plan_of(vec![1; 5], 2, None), 1), [""; 0]);
+}
+
+/// Symptom: healthy nodes failed requests more than 5 s after another had become slow. Cause: a core could make no link to that node, and
+/// heeded each of its contacts; or it closed a link with a command in flight.
+#[test]
+#[ignore = "slow"]
+fn a_core_without_a_link_to_a_slow_node_gives_it_up_too() {
+    assert_eq!([80_002_301, 90_012_598, 90_013_295].map(run).concat(), [""; 0]);
+}
+
+/// With these seeds, a stand-in voted for the node that it replaced (1682, 1846), held requests back until they timed out (1179), or
+/// disagreed with its witnesses on a round trip of 199 ms (1815).
+#[test]
+#[ignore = "slow"]
+fn disputed_faults_that_once_broke_an_invariant() {
+    assert_eq!([1179, 1682, 1815, 1846].map(run_disputed).concat(), [""; 0]);
+}
+
 #[test]
 #[ignore = "slow"]
 fn the_invariants_hold_under_one_partial_fault() {
     let broken: Vec<String> = seeds::fresh(seeds::WHOLE_COUNT).into_iter().flat_map(run).collect();
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_invariants_hold_while_the_nodes_disagree_on_a_fault() {
+    let broken: Vec<String> = seeds::fresh(seeds::WHOLE_COUNT / 4).into_iter().flat_map(run_disputed).collect();
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_invariants_hold_when_a_node_returns_late() {
+    for seed in seeds::fresh(seeds::WHOLE_COUNT / 10) {
+        assert_eq!(broken_by_late_return(None, seed), [""; 0], "SIMULATION_SEED={seed}");
+    }
 }

@@ -399,6 +399,7 @@ impl World {
                     Output::HangUp(link) => {
                         if let Some(connection) = self.open_links.remove(&(node, core as u16, link.0)) {
                             self.connections[connection].open = false;
+                            self.trace_link(connection, "hung up");
                         }
                     }
                     Output::Dial(link) => self.connect(node, core as u16, link),
@@ -662,10 +663,13 @@ impl World {
         let (source, target) = if back { (to, from) } else { (from, to) };
         let core = usize::from(target.1);
         if !stream.is_open() {
+            if back && !self.is_evil(target.0) {
+                self.turn(target.0, core).handle_handshake_bytes(link);
+            }
             let Some(identity) = stream.handshake(fresh)? else { return Ok(()) };
             self.connections[connection].is_made = true;
-            if self.traced.is_some() && back {
-                println!("{} link {}.{} -> {}.{} up", self.now, from.0, from.1, to.0, to.1);
+            if back {
+                self.trace_link(connection, "up");
             }
             match back {
                 _ if self.is_evil(target.0) => {}
@@ -763,14 +767,12 @@ impl World {
 
     /// A link ends; its side that made it hears so.
     pub(super) fn end(&mut self, connection: usize, why: &str) {
-        let Connection { from, to, link, open, .. } = self.connections[connection];
+        let Connection { from, link, open, .. } = self.connections[connection];
         if !open {
             return;
         }
         self.connections[connection].open = false;
-        if self.traced.is_some() {
-            println!("{} link {}.{} -> {}.{} {why}", self.now, from.0, from.1, to.0, to.1);
-        }
+        self.trace_link(connection, why);
         let key = (from.0, from.1, link.0);
         if self.open_links.get(&key) == Some(&connection) {
             self.open_links.remove(&key);
