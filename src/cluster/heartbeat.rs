@@ -15,7 +15,7 @@
 //! Lives here: these frames, and the last reports of each peer. Not here: leases (`leases`), the verdict on a slow peer
 //! (`links::probation`), the commands that the reports allow (`coordinator::majority`).
 
-use super::links::{LinkId, Links, Symptom};
+use super::links::{self, LinkId, Links, Symptom};
 use super::mistakes::planted;
 use super::replication::commit;
 use super::state::requests::{Purpose, Request};
@@ -109,6 +109,12 @@ impl Meta {
     }
 }
 
+impl PeerReport {
+    fn has_down(&self, node: PeerId, at: Monotonic) -> bool {
+        self.down.contains(&node) && at < self.agrees.valid_until
+    }
+}
+
 impl Statement {
     fn note(&mut self, is_yes: bool, sent_at: Monotonic) {
         let denied_since = self.denied_since.filter(|_| sent_at < self.valid_until).unwrap_or(sent_at);
@@ -171,7 +177,7 @@ impl FailureReports {
     /// Whether the core at the other end of a link treats a node as down.
     pub(super) fn confirms_down(&self, links: &Links, link: LinkId, node: PeerId, at: Monotonic) -> Vote {
         match self.of(link) {
-            Some(report) if report.down.contains(&node) && at < report.agrees.valid_until => Vote::Yes,
+            Some(report) if report.has_down(node, at) => Vote::Yes,
             Some(report) if report.agrees.vote(links, at) == Vote::No => Vote::No,
             _ => Vote::Open,
         }
@@ -282,11 +288,7 @@ pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'
     }
     let Cluster { view, links, leases, operations, failure_reports, options, .. } = &mut *turn.cluster;
     let is_accepted = response.head.hops != frame::HOPS_RECEIVER_DOWN;
-    if is_accepted && failure_reports.has_rejected_us(link) && !planted!(options, ReadsOutliveRejection) {
-        // The peer has taken a stand-in's writes until now, so its earlier responses may be stale.
-        leases.end(link);
-        operations.outdate_reads(false);
-    }
+    let mut has_switched = is_accepted && failure_reports.has_rejected_us(link);
     let report = failure_reports.of_mut(link);
     let unbroken_since = report.accepts_since.filter(|_| turn.at < report.accepts_us.valid_until);
     report.accepts_since = is_accepted.then(|| unbroken_since.unwrap_or(turn.at));
@@ -295,8 +297,15 @@ pub(super) fn note_reports(turn: &mut Turn<'_>, link: LinkId, response: &Frame<'
         report.parted_at = turn.at;
     }
     if matches!(purpose, Purpose::Sync) {
-        report.down = decode(view, response);
+        let down = decode(view, response);
+        has_switched |= down.iter().any(|&node| !report.has_down(node, turn.at));
+        report.down = down;
         report.agrees.note(suspects(links).all(|node| report.down.contains(&node)), sent_at);
+    }
+    if has_switched && !planted!(options, ReadsOutliveVotes) {
+        // The peer has taken the writes of another coordinator until now, so its earlier responses may be stale.
+        leases.end(link);
+        operations.outdate_reads(false);
     }
 }
 
@@ -329,9 +338,10 @@ const REPLICA_TRAVEL_MS: u64 = (limits::PEER_LEASE_MS - limits::PEER_PING_MS) / 
 /// Most nodes in a list: half of the largest ring.
 const LIST_COUNT_MAX: usize = 512;
 const _: () = assert!(8 * LIST_COUNT_MAX <= limits::INLINE_VALUE_BYTES_MAX);
-/// The time for which a peer's denial may be only its delay, in milliseconds: it needs a failure timeout to notice a death, and a
-/// backoff to notice a return.
-const DENIAL_MS: u64 = limits::PEER_BACKOFF_MS_MAX + limits::PEER_SILENCE_MS_MAX;
+/// The time for which a peer's denial may be only its delay, in milliseconds: it needs a failure timeout to notice a death, a
+/// backoff to notice a return, and for a slow node the time to exclude it and the end of its vote. Each step waits for a heartbeat.
+const DENIAL_MS: u64 = links::SUSPECT_EXCLUSION_MS_MAX + limits::PEER_LEASE_MS + 4 * limits::PEER_PING_MS;
+const _: () = assert!(DENIAL_MS >= limits::PEER_BACKOFF_MS_MAX + limits::PEER_SILENCE_MS_MAX);
 
 #[cfg(test)]
 mod tests {

@@ -278,9 +278,9 @@ pub enum Mistake {
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,
-    /// A node that the majority takes back builds on the values that it has read while it counted as down.
+    /// A node that has waited for votes builds on the value that it has read before them.
     #[cfg(feature = "planted_faults")]
-    ReadsOutliveRejection,
+    ReadsOutliveVotes,
     /// A node that the majority takes back builds on its old values, though it reaches none of the nodes that have stood in for it.
     #[cfg(feature = "planted_faults")]
     StandInsUnread,

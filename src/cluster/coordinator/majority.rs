@@ -105,6 +105,11 @@ fn confirmation(turn: &Turn<'_>, node: PeerId, hash: u64) -> Vote {
     witnesses(turn, hash).map(|link| failure_reports.confirms_down(links, link, node, turn.at)).fold(Vote::Yes, Vote::max)
 }
 
+/// Whether any witness treats this node as down.
+pub(super) fn is_rejected(turn: &Turn<'_>, hash: u64) -> bool {
+    witnesses(turn, hash).any(|link| turn.cluster.failure_reports.has_rejected_us(link))
+}
+
 /// The links to the reachable nodes that report failures.
 fn witnesses<'a>(turn: &'a Turn<'_>, hash: u64) -> impl Iterator<Item = LinkId> + 'a {
     let links = &turn.cluster.links;

@@ -627,7 +627,16 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
 fn begin_again(turn: &mut Turn<'_>, id: OperationId) {
     let Some(op) = turn.op(id) else { return };
     (op.scope, op.known_until) = (ReadScope::Nobody, Monotonic::NEVER);
+    let (hash, key_hash) = (op.hash, op.key_hash);
     try_at_next_tick(turn, id);
+    if majority::is_rejected(turn, hash) {
+        release_senders(turn, key_hash);
+    }
+}
+
+/// Returns the requests of other nodes that have waited long for a key whose coordinator is disputed. They may find another by now.
+fn release_senders(turn: &mut Turn<'_>, key_hash: u64) {
+    turn.cluster.operations.idle(key_hash).into_iter().for_each(|id| reject::give_back_if_old(turn, id));
 }
 
 /// Whether the rules for kept keys let a request be executed now. If not, it waits, goes elsewhere or fails.
@@ -641,8 +650,7 @@ fn has_majority(turn: &mut Turn<'_>, id: OperationId) -> bool {
         majority::Verdict::Wait => {
             turn.cluster.active_now(turn.at);
             try_at_next_tick(turn, id);
-            // The senders of the requests behind this one may reach the key's coordinator by now.
-            turn.cluster.operations.idle(key_hash).into_iter().for_each(|id| reject::give_back_if_old(turn, id));
+            release_senders(turn, key_hash);
         }
         majority::Verdict::Reroute if hops >= HOPS_MAX => reject::give_back(turn, id),
         majority::Verdict::Reroute => begin_again(turn, id),

@@ -145,6 +145,8 @@ pub struct Backlog {
     queue: VecDeque<Box<[u8]>>,
     /// How many of them, from the front, the owner has been told of.
     announced: usize,
+    /// Waiting keys with a newer version than the owner was told of. It may have fetched the older one, and take that for the last.
+    rewritten: BTreeSet<Box<[u8]>>,
     /// By partition: 0 for clean, else 1 + the greatest version that was not kept as a hint.
     dirty: Box<[Version]>,
     dirty_count: u32,
@@ -221,9 +223,12 @@ impl Hints {
         if let Some(hint) = target.hints.get_mut(key) {
             target.account.superseded += 1;
             // What is under way is older: it must be sent once more. The window goes on from the first.
+            let is_newer = version > hint.version;
             hint.version = hint.version.max(version);
             if std::mem::take(&mut hint.sent) {
                 target.queue.push_back(key.into());
+            } else if is_newer && target.announced > 0 {
+                target.announce_again(key);
             }
             return target.note_key(key);
         }
@@ -337,8 +342,9 @@ impl Hints {
     /// as told.
     pub fn missing_keys(&mut self, node: PeerId, count: usize, mut give: impl FnMut(&[u8], Version)) {
         let target = &mut self.targets[node.index()];
-        let end = target.queue.len().min(target.announced + count);
-        for key in target.queue.range(target.announced..end) {
+        let rewritten: Vec<_> = std::iter::from_fn(|| target.rewritten.pop_first()).take(count).collect();
+        let end = target.queue.len().min(target.announced + count - rewritten.len());
+        for key in rewritten.iter().chain(target.queue.range(target.announced..end)) {
             if let Some(hint) = target.hints.get(key) {
                 give(key, hint.version);
             }
@@ -348,7 +354,7 @@ impl Hints {
 
     /// What the owner was told is lost, or may be.
     pub fn forget_missing(&mut self, node: PeerId) {
-        self.targets[node.index()].announced = 0;
+        self.targets[node.index()].forget_announced();
     }
 
     /// The greatest version of a key that somebody lacks; 0 for none. The item itself may have been evicted here.
@@ -509,7 +515,19 @@ impl Backlog {
 
     /// Whether the owner was told of every key that waits.
     pub fn all_announced(&self) -> bool {
-        self.announced == self.queue.len()
+        self.announced == self.queue.len() && self.rewritten.is_empty()
+    }
+
+    fn announce_again(&mut self, key: &[u8]) {
+        self.rewritten.insert(key.into());
+        if self.rewritten.len() > REWRITTEN_COUNT_MAX {
+            self.forget_announced();
+        }
+    }
+
+    fn forget_announced(&mut self) {
+        self.announced = 0;
+        self.rewritten.clear();
     }
 
     /// Whether the owner may lack something that was written while it was one: it has not all that it should have.
@@ -542,6 +560,8 @@ impl Backlog {
         Account { pending: self.hints.len() as u64, ..self.account }
     }
 }
+/// Most keys that are listed for a second announcement. Beyond that, all keys are announced again.
+const REWRITTEN_COUNT_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests {
@@ -605,7 +625,10 @@ mod tests {
         hints.next(PeerId(0), NOW, |_| 0).unwrap();
         assert!(hints.target(PeerId(0)).all_announced(), "what is under way is announced");
         hints.add(PeerId(0), b"b", v(8), 0, NOW);
-        assert!(hints.target(PeerId(0)).all_announced(), "it still waits");
+        assert!(!hints.target(PeerId(0)).all_announced(), "the owner may have fetched version 6");
+        assert_eq!(announced(&mut hints, 9), [(b"b".to_vec(), v(8))]);
+        hints.add(PeerId(0), b"b", v(8), 0, NOW);
+        assert!(hints.target(PeerId(0)).all_announced());
         hints.add(PeerId(0), b"a", v(9), 0, NOW);
         assert_eq!(announced(&mut hints, 9), [(b"a".to_vec(), v(9))]);
         hints.forget_missing(PeerId(0));

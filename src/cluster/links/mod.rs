@@ -54,6 +54,7 @@ use self::congestion::Congestion;
 pub use self::link::Link;
 use self::link::{Activity, Sign};
 use self::probation::Health;
+pub(super) use self::probation::SUSPECT_EXCLUSION_MS_MAX;
 pub(crate) use self::probation::Symptom;
 pub(super) use self::send_buffer::SendBuffer;
 pub use self::state::{LinkState, Reach};

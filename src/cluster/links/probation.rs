@@ -242,6 +242,8 @@ const REPLIES_MS_MAX: u64 = 4 * ROUND_TRIP_MS_MAX;
 const BAD_MS_MAX: u64 = super::FAILURE_TIMEOUT_MS_MAX;
 /// A late response counts so many times while another node treats its sender as down. A core that was idle has only begun to score.
 const SUSPECT_WEIGHT: u64 = 4;
+/// The time from another node's report of a slow peer until the link to it is closed, in milliseconds.
+pub(in crate::cluster) const SUSPECT_EXCLUSION_MS_MAX: u64 = BAD_MS_MAX / SUSPECT_WEIGHT + REPLIES_MS_MAX;
 /// The most time that one response stands for, in milliseconds. After a pause many arrive at once, and count as one.
 const RESPONSE_MS_MAX: u64 = 2 * limits::PEER_PING_MS;
 // One pause is never slowness.

@@ -54,10 +54,7 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
     if taken == Merge::Busy {
         return Ok(Fetched::Busy);
     }
-    // While this node counts as down, a stand-in may write the key again, and a hint that waits is not announced twice.
-    if frame.head.hops != frame::HOPS_RECEIVER_DOWN || planted!(turn.cluster.options, ReadsOutliveRejection) {
-        turn.cluster.leases.forget_missing((node, &turn.cluster.links), (key.hash, version), buckets);
-    }
+    turn.cluster.leases.forget_missing((node, &turn.cluster.links), (key.hash, version), buckets);
     if taken == Merge::Taken {
         // A peer with another view may not know the other owners. Its own replica then arrives here as nothing new.
         let knows_owners = turn.shares_view(&frame.head) || planted!(turn.cluster.options, FetchedViewIgnored);

@@ -47,12 +47,9 @@ pub struct Load {
 
 impl Request {
     fn bytes(&self) -> String {
-        let kept = |verb: &str| {
-            format!("*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n*2\r\n${}\r\n{verb}\r\n$3\r\nn{:02}\r\n", verb.len(), self.key)
-        };
         match self.action {
-            Action::Increment => kept("INCR"),
-            Action::Read => kept("GET"),
+            Action::Increment => kept_request("INCR", self.key),
+            Action::Read => kept_request("GET", self.key),
             Action::CacheSet => format!("set page{} 0 0 1\r\nv\r\n", self.key),
             Action::CacheGet => format!("get page{}\r\n", self.key),
         }
@@ -76,7 +73,7 @@ impl Request {
 impl Load {
     /// Creates every counter in a kept database, and starts the clients.
     pub fn begin(world: &mut World) -> Self {
-        world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
+        keep_database(world);
         let clients_count = world.nodes.len() * CLIENTS_PER_NODE;
         let mut load = Self { requests: Vec::new(), latest: vec![None; clients_count], is_stopped: true };
         load.ask_all_counters(world, Action::Increment);
@@ -168,6 +165,16 @@ impl Load {
         let failed = self.requests.iter().filter(is_judged).find(|request| request.has_failed());
         failed.map(|request| format!("progress in {time_ms:?}: {}", describe(request)))
     }
+}
+
+/// Turns eviction off in the counters' database.
+pub fn keep_database(world: &mut World) {
+    world.keep(Box::leak(Box::new(Databases::with([(1, Properties { is_together: false, is_kept: true })]))));
+}
+
+/// A command on one of a hundred counters.
+pub fn kept_request(verb: &str, key: u64) -> String {
+    format!("*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n*2\r\n${}\r\n{verb}\r\n$3\r\nn{key:02}\r\n", verb.len())
 }
 
 fn describe(request: &Request) -> String {

@@ -21,7 +21,7 @@ use pbcache::peer::agreement::Feature;
 
 use self::load::{Kind, Load};
 use super::releases::builds::Build;
-use super::stories::plan_of;
+use super::stories::{Story, plan_of};
 use super::world::{Plan, World};
 use super::{Random, seeds};
 
@@ -218,8 +218,8 @@ fn run_drawn(seed: u64, draw: fn(&mut Random, usize) -> Fault) -> Vec<String> {
 }
 
 /// The invariants that a slow node breaks if only one other takes it back, and hands its keys off slowly.
-fn broken_by_late_return(mistake: Option<Mistake>, seed: u64) -> Vec<String> {
-    let mut world = World::new(Plan { handoff_rate: 1, ..plan_of(vec![3, 1, 1], 3, mistake) }, seed);
+fn broken_by_late_return(seed: u64) -> Vec<String> {
+    let mut world = World::new(Plan { handoff_rate: 1, ..plan_of(vec![3, 1, 1], 3, None) }, seed);
     let mut load = Load::begin(&mut world);
     Fault::BrokenLink.set_network(&mut world, true);
     Fault::Slow(230).happen(&mut world, &mut load, 4000);
@@ -300,16 +300,33 @@ fn a_write_of_the_minority_is_not_acknowledged_when_the_split_heals() {
     assert_eq!(run(80_010_461), [""; 0]);
 }
 
-/// Symptom: counters gave numbers twice as a slow node recovered. Cause: it read a key while it counted as down, waited for the majority,
-/// and then built on that value, though the stand-in had written again. Cure: a node that is taken back reads again.
+/// Symptom: counters gave numbers twice. Cause: a node read a key, waited for the others' votes, and then built on that value, though
+/// the former coordinator had written again. Cure: it reads again when a vote turns in its favour.
 #[test]
-fn a_node_that_is_taken_back_reads_again() {
-    let is_caught = |seed| {
-        broken_by_late_return(Some(Mistake::ReadsOutliveRejection), seed)
-            .iter()
-            .any(|sentence| sentence.starts_with("counters"))
+fn a_node_that_has_waited_for_votes_reads_again() {
+    let gives_twice = |mistake, pause_ms| {
+        let mut story = Story::of_plan(Plan { handoff_rate: 1, ..plan_of(vec![1; 3], 2, mistake) });
+        load::keep_database(&mut story.world);
+        let [first, second] = [0, 1].map(|rank| story.world.owners_of("\0\x01n00")[rank]);
+        let increment = |key| load::kept_request("INCR", key);
+        story.ask(second, &increment(0));
+        (story.world.cut[first][second], story.world.cut[second][first]) = (true, true);
+        story.ask(second, &load::kept_request("GET", 0));
+        // The hints of these keys delay that of the last.
+        let keys: Vec<u64> =
+            (0..100).rev().filter(|key| story.world.owners_of(&format!("\0\x01n{key:02}")) == [first, second]).collect();
+        keys.into_iter().for_each(|key| _ = story.ask(first, &increment(key)));
+        story.pause(pause_ms);
+        story.world.request(second, 0, (1, 0), 0, increment(0).as_bytes());
+        story.pause(10);
+        assert_eq!(story.ask(first, &increment(0)), ":3");
+        story.world.crash(first);
+        story.pause(1000);
+        story.ask(second, &increment(0)) != ":5"
     };
-    assert_eq!(broken_by_late_return(None, seeds::first_that_breaks("counters", 7, is_caught)), [""; 0]);
+    let count = |mistake| (100..200).step_by(10).filter(|&pause_ms| gives_twice(mistake, pause_ms)).count();
+    assert_eq!(count(None), 0);
+    assert_ne!(count(Some(Mistake::ReadsOutliveVotes)), 0);
     assert_eq!(run(90_005_031), [""; 0]);
 }
 
@@ -333,12 +350,20 @@ fn a_core_without_a_link_to_a_slow_node_gives_it_up_too() {
     assert_eq!([80_002_301, 90_012_598, 90_013_295].map(run).concat(), [""; 0]);
 }
 
-/// With these seeds, a stand-in voted for the node that it replaced (1682, 1846), held requests back until they timed out (1179), or
+/// Symptom: a counter fell back during a slow handoff. Cause: an owner fetched the version that was announced as missing, and was not
+/// told of the next ones. Cure: a waiting hint with a newer version is announced again.
+#[test]
+#[ignore = "slow"]
+fn an_owner_hears_of_every_version_that_it_lacks() {
+    assert_eq!([93_001_974, 93_002_049, 93_002_247, 93_002_337, 93_002_373].map(run_disputed).concat(), [""; 0]);
+}
+
+/// With these seeds, a stand-in voted for the node that it replaced (1682, 1846), held requests back until they timed out (1179, 93001361), or
 /// disagreed with its witnesses on a round trip of 199 ms (1815).
 #[test]
 #[ignore = "slow"]
 fn disputed_faults_that_once_broke_an_invariant() {
-    assert_eq!([1179, 1682, 1815, 1846].map(run_disputed).concat(), [""; 0]);
+    assert_eq!([1179, 1682, 1815, 1846, 93_001_361].map(run_disputed).concat(), [""; 0]);
 }
 
 #[test]
@@ -359,6 +384,6 @@ fn the_invariants_hold_while_the_nodes_disagree_on_a_fault() {
 #[ignore = "slow"]
 fn the_invariants_hold_when_a_node_returns_late() {
     for seed in seeds::fresh(seeds::WHOLE_COUNT / 10) {
-        assert_eq!(broken_by_late_return(None, seed), [""; 0], "SIMULATION_SEED={seed}");
+        assert_eq!(broken_by_late_return(seed), [""; 0], "SIMULATION_SEED={seed}");
     }
 }
