@@ -7,6 +7,9 @@
 //!             -LOST                         the claim's condition is false; nothing was executed
 //! ```
 //!
+//! The number of a blocking pop's `Finish` or `Group` is the time at which its client was last seen, in Unix milliseconds. It is 0 for
+//! other commands, and older releases ignore it.
+//!
 //! Lives here: this wire format, which all releases share. Not here: parsing replies (`replies`), granting locks
 //! (`cluster::txn::locks`).
 
@@ -14,6 +17,7 @@ use crate::call::Registry;
 use crate::call::batch::{self, Batch};
 use crate::command::{Call, Verb};
 use crate::key::KeyName;
+use crate::time::Timestamp;
 use crate::txn::optimistic::Question;
 
 /// A command for the coordinator of a key.
@@ -34,6 +38,13 @@ impl Request {
         let writes = batch::calls(&commands.bytes).any(|(call, _)| call.writes);
         let call = Call { number: Call::EXEC, may_wait: true, writes, database: key.database, ..Call::default() };
         Self { key: key.clone(), call, value: commands.bytes, words: claim.to_words(token).into() }
+    }
+
+    /// Has the coordinator reject this pop if one of its keys is created after a time. Other claims need their number, and stay as they are.
+    pub(crate) fn set_client_seen(&mut self, time: Timestamp) {
+        if let Some((_, Claim::Finish | Claim::Group)) = Claim::from_words(&self.words) {
+            self.words[NUMBER_AT..].copy_from_slice(&time.unix_ms.to_le_bytes());
+        }
     }
 
     /// A request without a claim.
@@ -91,6 +102,13 @@ impl Claim {
         Some((u64::from_le_bytes(*token), claim))
     }
 
+    /// Decodes the time of `Request::set_client_seen`.
+    pub(crate) fn client_seen(words: &[u8]) -> Option<Timestamp> {
+        let (_, Self::Finish | Self::Group) = Self::from_words(words)? else { return None };
+        let unix_ms = u64::from_le_bytes(*words.last_chunk()?);
+        (unix_ms > 0).then_some(Timestamp { unix_ms })
+    }
+
     pub(crate) fn to_words(self, token: u64) -> [u8; 17] {
         let (kind, number) = match self {
             Self::Hold { life_ms, room_bytes } => (b'h', u64::from(room_bytes) << 32 | u64::from(life_ms)),
@@ -103,8 +121,8 @@ impl Claim {
             Self::Propose => (b'p', 0),
         };
         let mut words = [kind; 17];
-        words[1..9].copy_from_slice(&token.to_le_bytes());
-        words[9..].copy_from_slice(&number.to_le_bytes());
+        words[1..NUMBER_AT].copy_from_slice(&token.to_le_bytes());
+        words[NUMBER_AT..].copy_from_slice(&number.to_le_bytes());
         words
     }
 
@@ -120,6 +138,8 @@ impl Claim {
     }
 }
 
+/// The offset of the number in the words of a request.
+const NUMBER_AT: usize = 9;
 /// The version in a claim that matches every version of the key.
 pub(crate) const ANY_VERSION: u64 = u64::MAX;
 /// Lifetime of a script's lock, in milliseconds. It exceeds that of a dead node's ordinary lock, which the script may have to
@@ -129,6 +149,23 @@ pub(crate) const KEPT_MS: u64 = 3600;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_of_a_pop_keeps_its_bytes() {
+        let (key, time) = (KeyName { database: 0, name: b"k"[..].into() }, Timestamp { unix_ms: 265 });
+        let released: [(Claim, &[u8], _); 3] = [
+            (Claim::Finish, b"f\x07\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0", Some(time)),
+            (Claim::Group, b"g\x07\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0", Some(time)),
+            (Claim::FinishIf { version: 3 }, b"i\x07\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0", None),
+        ];
+        for (claim, words, seen) in released {
+            let mut request = Request::claiming(&key, 7, claim, Batch::default());
+            assert_eq!(Claim::client_seen(&request.words), None);
+            request.set_client_seen(time);
+            assert_eq!(request.words, words);
+            assert_eq!((Claim::from_words(words), Claim::client_seen(words)), (Some((7, claim)), seen));
+        }
+    }
 
     #[test]
     fn the_bytes_of_claims_stay_as_released() {

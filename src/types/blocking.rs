@@ -59,20 +59,25 @@ enum Shape {
     Foreign,
 }
 
+impl Shape {
+    fn of(registry: &Registry, batch: &Batch) -> Self {
+        let spec = batch::calls(&batch.bytes).next().and_then(|(call, _)| registry.spec(call.number));
+        match spec.map_or("", |spec| spec.name) {
+            "blpop" | "brpop" => Self::Pop(Kind::LIST),
+            "bzpopmin" | "bzpopmax" => Self::Pop(Kind::ZSET),
+            "blmpop" => Self::PopMany(Kind::LIST),
+            "bzmpop" => Self::PopMany(Kind::ZSET),
+            "blmove" | "brpoplpush" => Self::Move,
+            "xread" | "xreadgroup" => Self::Read,
+            _ => Self::Foreign,
+        }
+    }
+}
+
 impl Blocking {
     /// The only command of a batch.
     pub fn new(registry: &'static Registry, batch: Batch) -> Self {
-        let spec = batch::calls(&batch.bytes).next().and_then(|(call, _)| registry.spec(call.number));
-        let shape = match spec.map_or("", |spec| spec.name) {
-            "blpop" | "brpop" => Shape::Pop(Kind::LIST),
-            "bzpopmin" | "bzpopmax" => Shape::Pop(Kind::ZSET),
-            "blmpop" => Shape::PopMany(Kind::LIST),
-            "bzmpop" => Shape::PopMany(Kind::ZSET),
-            "blmove" | "brpoplpush" => Shape::Move,
-            "xread" | "xreadgroup" => Shape::Read,
-            _ => Shape::Foreign,
-        };
-        Self { batch, registry, shape }
+        Self { shape: Shape::of(registry, &batch), batch, registry }
     }
 
     /// The keys whose arrival may end the wait.
@@ -201,6 +206,11 @@ impl Blocking {
     pub fn call(&self) -> (Call, &[u8]) {
         batch::calls(&self.batch.bytes).next().unwrap_or_default()
     }
+}
+
+/// Whether a command is a blocking pop, whose reply is the only copy of its elements.
+pub(crate) fn is_pop(registry: &Registry, command: &Batch) -> bool {
+    matches!(Shape::of(registry, command), Shape::Pop(_) | Shape::PopMany(_))
 }
 
 /// Words, each behind its length.

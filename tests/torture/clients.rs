@@ -43,8 +43,6 @@ pub struct Stage {
     pub admitted: Vec<AtomicBool>,
     /// Clients that have a connection to each node.
     pub present: Vec<AtomicUsize>,
-    /// Kills of each node so far, counted before the signal.
-    pub kills: Vec<AtomicUsize>,
     /// Clients ask nothing for now.
     pub quiet: AtomicBool,
     pub over: AtomicBool,
@@ -60,7 +58,6 @@ impl Stage {
             addresses: addresses.to_vec(),
             admitted: addresses.iter().map(|_| AtomicBool::new(true)).collect(),
             present: addresses.iter().map(|_| AtomicUsize::new(0)).collect(),
-            kills: addresses.iter().map(|_| AtomicUsize::new(0)).collect(),
             quiet: AtomicBool::new(false),
             over: AtomicBool::new(false),
             timeless,

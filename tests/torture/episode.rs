@@ -241,7 +241,6 @@ impl Episode<'_> {
             }
             Step::Kill { node } => {
                 self.begin_fault(format!("kill n{node}"));
-                self.stage.kills[node].fetch_add(1, Ordering::SeqCst);
                 self.nodes.kill(node);
                 self.stage.admitted[node].store(false, Ordering::SeqCst);
             }

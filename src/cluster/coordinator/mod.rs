@@ -694,7 +694,7 @@ fn waits_for_hold(turn: &mut Turn<'_>, id: OperationId) -> bool {
 #[cold]
 fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
     let execute = |turn: &mut Turn<'_>| with_command(turn, id, |turn, execute| execute_command(turn, id, execute));
-    match locks::claim_of(turn, id) {
+    match locks::claim_of(turn, id).filter(|_| !locks::is_late_pop(turn, id)) {
         None => locks::answer_lost(turn, id),
         Some((token, Claim::Propose)) => mset_ranks::answer(turn, id, token),
         Some((token, claim @ (Claim::Group | Claim::HeldGroup | Claim::OpenGroup))) => {

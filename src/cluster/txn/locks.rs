@@ -26,11 +26,12 @@ use crate::cluster::state::operations::OperationId;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Origin, PeerRequest, Turn};
 use crate::command::{Command, Error, Verb};
-use crate::key::Key;
+use crate::key::{Key, KeyBuffer, KeyName};
 use crate::peer::agreement::Feature;
 use crate::resp::errors::LOST_REPLY;
-use crate::time::Monotonic;
+use crate::time::{Monotonic, Timestamp};
 use crate::txn::lock_request::{ANY_VERSION, Claim, KEPT_MS};
+use crate::txn::plan;
 
 /// The locks of one core, by the hash of the whole key.
 #[derive(Default)]
@@ -150,6 +151,20 @@ pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, cl
         answer_lost(turn, id);
     }
     (!is_lost).then_some(found)
+}
+
+/// Whether a blocking pop would take from a key that was created after its client was last seen. That client may have left, and if
+/// its node has died too, nobody could put the element back. A holder that lives checks its client, and tries again.
+pub(in crate::cluster) fn is_late_pop(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let is_late = with_command(turn, id, |turn, execute| {
+        let seen = Timestamp { unix_ms: Claim::client_seen(execute.words)?.unix_ms.saturating_add(Timestamp::ROUNDING_MS) };
+        let names = plan::flows(turn.engine.registry(), &execute.command.value.joined());
+        Some(names.keys().any(|KeyName { database, name }| {
+            Key::in_database(name, *database, &mut KeyBuffer::new())
+                .is_some_and(|key| turn.engine.may_be_created_after(&key, seen, turn.now))
+        }))
+    });
+    is_late == Some(Some(true))
 }
 
 /// Whether a lock is rejected for lack of memory. Failing now is better than after the holder has written other keys.

@@ -11,10 +11,11 @@
 //! An expired item leaves a tombstone too, if another node may still have the value that it overwrote. That is so for items above
 //! the *settled* version (`settle`).
 //!
-//! Lives here: merge, export, tombstones. The submodules: `deltas` (changes of long values), `fences`, `record_tombstones` (deletes
+//! Lives here: merge, export, tombstones. The submodules: `creations`, `deltas` (changes of long values), `fences`, `record_tombstones` (deletes
 //! of whole records). Not here: which nodes hold replicas, and sending them (`cluster`).
 //! Merge is the last-writer-wins register of Shapiro et al., *Conflict-free Replicated Data Types*, with a total order on ties.
 
+mod creations;
 pub(super) mod deltas;
 pub(super) mod fences;
 pub(super) mod record_tombstones;
@@ -614,6 +615,8 @@ pub(crate) struct Peers {
     /// Another node could not keep the replica of a hash whose fields expire.
     pub refuses_field_expiry: bool,
     pub contested: Contested,
+    /// For the pops of other nodes, which may arrive late.
+    creations: creations::Creations,
 }
 
 /// The keys that the other side of a network split may be writing now.

@@ -306,6 +306,7 @@ impl Engine {
         }
         self.returning = None;
         self.counts.add(write);
+        self.note_creation(write);
         if self.listeners.wants_arrivals() {
             self.note_arrival(write.key);
         }

@@ -85,7 +85,7 @@ impl Jobs {
     fn vanish(&self, stage: &Stage, random: &mut Random) -> Option<()> {
         let key = format!("left:{}", self.serial.fetch_add(1, Ordering::Relaxed));
         let node = random.below(stage.addresses.len() as u64) as usize;
-        let (kills_before, begun) = (stage.kills[node].load(Ordering::SeqCst), stage.now());
+        let begun = stage.now();
         let mut waiter = Visit::at(stage, node)?;
         waiter.send(&format!("BLPOP {key} 0"))?;
         sleep(Duration::from_millis(30));
@@ -98,13 +98,7 @@ impl Jobs {
         sleep(Duration::from_millis(60));
         // A pop that was under way when its client left is undone, which takes a moment.
         let is_there = visit.ask(&format!("BLPOP {key} 6"))? == [&key, "job"];
-        // Only the waiter's node can undo its pop, and that pop may reach the key's coordinator after the node's death.
-        let has_died = stage.kills[node].load(Ordering::SeqCst) > kills_before;
-        self.check(
-            "vanished",
-            is_there || has_died,
-            format!("{key} went to a client that came to n{node} at {}, and left", ms(begun)),
-        );
+        self.check("vanished", is_there, format!("{key} went to a client that came to n{node} at {}, and left", ms(begun)));
         Some(())
     }
 

@@ -15,6 +15,8 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
 
+use super::blocking::is_there;
+use super::blocking::table::Client;
 use super::cross_database::Queued;
 use super::{Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
@@ -29,6 +31,7 @@ use crate::resp::errors;
 use crate::runtime::core::Core;
 use crate::txn::optimistic::{Question, Several, Trouble};
 use crate::txn::{self, Failure, Job, Nodes, Outcome, Request};
+use crate::types::blocking::is_pop;
 
 /// The setting and the counters for commands whose keys several nodes own.
 #[derive(Debug, Default)]
@@ -71,7 +74,9 @@ pub(super) fn execute(
     }
     let copied: Vec<KeyName> = Queued::all(transactions, batch).flat_map(Queued::keys).collect();
     let job = Job { watched, copied: &copied, ..Job::new(transactions.registry, batch, transaction) };
-    match Holder::new(transactions, None).execute(job) {
+    let client = transactions.asking.filter(|_| transaction.is_none() && is_pop(transactions.registry, batch));
+    let holder = Holder { pop: client.map(|client| Pop { client, was_sent: false }), ..Holder::new(transactions, None) };
+    match holder.execute(job) {
         Ok(Outcome::Answered(bytes)) => {
             transactions.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
             Ran::Answered(bytes)
@@ -107,11 +112,28 @@ pub(super) struct Holder<'t, 'e> {
     began: Instant,
     /// The number of events that were queued before the job.
     events_count: usize,
+    pop: Option<Pop>,
+}
+
+/// A job that is a blocking pop.
+struct Pop {
+    client: Client,
+    was_sent: bool,
 }
 
 impl<'t, 'e> Holder<'t, 'e> {
     pub fn new(transactions: &'t mut Transactions, edit: Option<Edit<'e>>) -> Self {
-        Self { events_count: transactions.events.len(), transactions, edit, began: Instant::now() }
+        Self { events_count: transactions.events.len(), transactions, edit, began: Instant::now(), pop: None }
+    }
+
+    /// Whether a write may be sent: a pop needs its client. Only its first attempt carries the time, because a coordinator whose clock
+    /// is ahead would reject them all. The next one locks the keys first.
+    fn admit(&mut self, write: &mut Request) -> bool {
+        let Some(pop) = &mut self.pop else { return true };
+        if !std::mem::replace(&mut pop.was_sent, true) {
+            write.set_client_seen(self.transactions.cores.shared.clock.now());
+        }
+        is_there(self.transactions, pop.client)
     }
 
     fn execute(mut self, job: Job<'_>) -> Result<Outcome, Vec<u8>> {
@@ -135,7 +157,10 @@ impl<'t, 'e> Holder<'t, 'e> {
 }
 
 impl Nodes for Holder<'_, '_> {
-    async fn ask(&mut self, requests: Vec<Request>) -> Vec<Vec<u8>> {
+    async fn ask(&mut self, mut requests: Vec<Request>) -> Vec<Vec<u8>> {
+        if !requests.iter_mut().filter(|request| request.call.writes).all(|write| self.admit(write)) {
+            return vec![CLIENT_GONE.to_vec(); requests.len()];
+        }
         let send = |request: Request| submit(&self.transactions.cores, self.transactions.core_of(&request.key), request);
         let (mut replies, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter().peekable());
         while requests.peek().is_some() {
@@ -247,5 +272,7 @@ fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }:
     receiver
 }
 
+/// The reply to a pop that was not sent. No client gets it.
+const CLIENT_GONE: &[u8] = b"-ERR the client has disconnected\r\n";
 /// Maximum number of requests of one job in flight. They do not count against the window of a link.
 const UNDER_WAY_MAX: usize = 256;

@@ -38,7 +38,7 @@ use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
 use crate::routing::{Reader, ShardId};
 use crate::runtime::core::blocking;
-use crate::types::blocking::{Blocking, framed};
+use crate::types::blocking::{Blocking, framed, is_pop};
 
 /// Makes the first attempt at a blocking command.
 pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batch) {
@@ -53,10 +53,11 @@ pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batc
 }
 
 fn try_first(transactions: &mut Transactions, client: Client, mut command: Blocking) {
-    // Moves and group reads cannot be undone, and other nodes would see a pop before its undo: check the client first.
+    // Moves and group reads cannot be undone, and other nodes would see any write before its undo: check the client first.
     // The same holds if it may have gone while this request was queued: an element may have been pushed since.
     let may_have_gone = transactions.cores.shared.services.withdrawals_count.load(Relaxed) > 0;
-    if (command.is_final() || transactions.is_ring() || may_have_gone) && !is_there(transactions, client) {
+    let is_visible = transactions.is_ring() && !is_checked_by_holder(transactions, &command);
+    if (command.is_final() || is_visible || may_have_gone) && !is_there(transactions, client) {
         return;
     }
     let read = streams::try_first(transactions, &mut command);
@@ -159,7 +160,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
             continue;
         }
         let (client, command) = (waiter.client, waiter.command.clone());
-        if !is_there(transactions, client) {
+        if !is_checked_by_holder(transactions, &command) && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
         }
@@ -190,6 +191,11 @@ fn ends_wait(transactions: &Transactions, command: &Blocking, key: &KeyName, ans
         return command.is_move() && kind_of(transactions, key) == Some(Kind::LIST);
     }
     error != ErrorKind::TryAgain
+}
+
+/// Whether `ring::Holder` checks the client, which it does before each attempt at a pop.
+fn is_checked_by_holder(transactions: &Transactions, command: &Blocking) -> bool {
+    transactions.is_ring() && is_pop(transactions.registry, &command.batch)
 }
 
 pub(super) fn is_there(transactions: &Transactions, client: Client) -> bool {
