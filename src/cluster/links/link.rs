@@ -142,7 +142,12 @@ impl Activity {
 
     /// Whether contact from the node triggers a reconnect now.
     pub fn heeds_contact(&self, at: Monotonic) -> bool {
-        at >= self.contact_ignored_until && self.reconnecting != Some(Sign::Contact)
+        at >= self.contact_ignored_until && !self.has_had_contact()
+    }
+
+    /// Whether the link is being made again because its node has made contact.
+    pub fn has_had_contact(&self) -> bool {
+        self.reconnecting == Some(Sign::Contact)
     }
 }
 

@@ -15,7 +15,6 @@
 //!
 //! Lives here: the score of a link's heartbeats, and its probation. Not here: the heartbeats (`heartbeat`), silence (`links`).
 
-use super::link::{Activity, Sign};
 use super::{LinkId, LinkState, Links};
 use crate::cluster::view::PeerId;
 use crate::limits;
@@ -131,22 +130,24 @@ impl Links {
     }
 
     /// Whether a handshake that has timed out shows a slow peer: the peer had made contact, and another node treats it as down.
+    /// A node of an older release is spared, because it cannot shorten its trial by reporting that others treat it as up.
     pub(in crate::cluster) fn is_too_slow_to_connect(&self, link: LinkId, at: Monotonic) -> bool {
         let activity = self.activity(link);
         matches!(self.link(link).state, LinkState::Probing(since) if since >= activity.reconnecting_since)
-            && activity.reconnecting == Some(Sign::Contact)
+            && activity.has_had_contact()
             && at < activity.health.suspected_until
+            && self.has_failure_reports(self.link(link).node)
     }
 
     /// Whether the other nodes and this one are a healthy majority. A node of an older release would not learn that it is down.
     fn may_exclude(&self, node: PeerId, sent_at: Monotonic, at: Monotonic) -> bool {
         let is_healthy = |link: LinkId| {
-            let Activity { health, up_at, .. } = self.activity(link);
+            let activity = self.activity(link);
             // A link that is younger than the late heartbeat may only show that this node has recovered since.
             self.link(link).state == LinkState::Up
-                && *up_at <= sent_at
-                && health.bad_ms < BAD_MS_MAX / 4
-                && at < health.judged_at + BAD_MS_MAX / 2
+                && activity.up_at <= sent_at
+                && activity.health.bad_ms < BAD_MS_MAX / 4
+                && at < activity.health.judged_at + BAD_MS_MAX / 2
         };
         let healthy_count = self.others().filter(|&other| other != node && self.overlapping(other).all(is_healthy)).count();
         self.has_failure_reports(node) && 2 * (healthy_count + 1) > self.others.len() + 1

@@ -350,6 +350,13 @@ fn a_core_without_a_link_to_a_slow_node_gives_it_up_too() {
     assert_eq!([80_002_301, 90_012_598, 90_013_295].map(run).concat(), [""; 0]);
 }
 
+/// Symptom: one core refused kept keys for 5 s after a node of an older release had returned from a pause. Cause: it had put that node on
+/// probation, which only a newer one can shorten.
+#[test]
+fn a_node_of_an_older_release_gets_no_probation() {
+    assert_eq!(run(110_007_092), [""; 0]);
+}
+
 /// Symptom: a counter fell back during a slow handoff. Cause: an owner fetched the version that was announced as missing, and was not
 /// told of the next ones. Cure: a waiting hint with a newer version is announced again.
 #[test]
