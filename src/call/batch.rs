@@ -158,6 +158,10 @@ impl Runner<'_> {
             let answer = Answer::within(answer, protocol, Bound::shared(spec, start, bytes_max));
             let Self { registry, now, random, events } = self;
             let mut work = Work { keys, answer, now: *now, random, events: events.as_deref_mut(), registry };
+            // The nodes' own questions about a key travel as writes.
+            if !call.writes {
+                work.count_reads(spec, words);
+            }
             let done = work.run(spec, words);
             if work.answer.close() || done.is_err() { done } else { bound::replace_cut(spec, start, &mut work.answer) }
         });

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::jobs::Jobs;
+use super::lookups::Lookups;
 use super::pubsub::Subscribers;
 use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Splice, Stored};
 use crate::limits;
@@ -37,6 +38,7 @@ pub struct Images {
     /// The jobs that may run on these keys.
     pub(crate) jobs: Option<Arc<Jobs>>,
     pub(crate) subscribers: Option<Arc<Subscribers>>,
+    pub(crate) lookups: Option<Arc<Lookups>>,
     /// The keys whose writes an upstream takes.
     pub(crate) saved: HashMap<Box<[u8]>, Saved, ahash::RandomState>,
     /// The keys go back to a ring whose upstreams take deletes: that of an absent key is a change, and an expiry is none.
@@ -269,6 +271,11 @@ impl Keys for Images {
 
     fn subscribers(&self) -> Option<&Subscribers> {
         self.subscribers.as_deref()
+    }
+
+    fn count_read(&mut self, key: &[u8]) {
+        let is_hit = self.there(key).is_some();
+        self.lookups.iter().for_each(|lookups| lookups.count(is_hit));
     }
 
     fn is_unknown(&self, key: &[u8]) -> bool {

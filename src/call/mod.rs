@@ -29,6 +29,7 @@ pub(crate) mod glob;
 pub mod images;
 pub mod jobs;
 mod long_double;
+pub(crate) mod lookups;
 pub(crate) mod losers;
 pub(crate) mod monitor;
 pub(crate) mod movable;
@@ -374,6 +375,10 @@ pub trait Keys {
         false
     }
 
+    /// Counts a key that the command is about to read as a hit or a miss.
+    #[doc(hidden)]
+    fn count_read(&mut self, _key: &[u8]) {}
+
     /// What a script needs beside keys; `None` where no script can run.
     #[doc(hidden)]
     fn host(&mut self) -> Option<&mut dyn scripts::Host> {
@@ -418,6 +423,17 @@ impl Work<'_> {
         match self.events.is_some() && spec.flags & flag::WRITE != 0 && self.keys.tells_new_keys() {
             true => self.run_telling_new_keys(spec, words),
             false => (spec.run)(self, words),
+        }
+    }
+
+    /// Counts the keys of a read-only command as hits or misses, before it runs. The commands of a script count by themselves.
+    #[inline(always)]
+    pub(crate) fn count_reads(&mut self, spec: &Spec, words: &[&[u8]]) {
+        match words {
+            _ if spec.flags & (flag::READONLY | flag::INTERNAL) != flag::READONLY => {}
+            [_, key, ..] if spec.has_first_key_only() => self.keys.count_read(key),
+            _ if scripts::is_script(spec) => {}
+            _ => _ = spec.each_key(words.len(), |at| words[at], |at| self.keys.count_read(words[at])),
         }
     }
 

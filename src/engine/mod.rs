@@ -32,6 +32,7 @@ use std::sync::Arc;
 
 use crate::arena::Arena;
 use crate::call::databases::Databases;
+use crate::call::lookups::Lookups;
 use crate::call::{Large, Random, Registry};
 use crate::command::{Command, Reply};
 use crate::key::{Encoding, Key, KeyBuffer};
@@ -248,6 +249,7 @@ pub struct Engine {
     /// A structure is longer than half of what one may be.
     has_long: bool,
     pub(crate) peers: replication::Peers,
+    pub(crate) lookups: Lookups,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -351,14 +353,13 @@ impl Engine {
 
     /// As `new`, with a known secret for the index: for tests that must be repeatable.
     pub fn with_secret(options: Options, arena: Arc<Arena>, secret: [u64; 2]) -> Self {
-        let index = Index::new(&arena, secret).expect("the arena has room for a page per core");
         Self {
+            index: Index::new(&arena, secret).expect("the arena has room for a page per core"),
             log: Log::new(&arena, options.cores),
             direct: None,
             version_bits: VersionBits::new(&options),
             options,
             arena,
-            index,
             last_version: Version::NONE,
             fence: Version::NONE,
             settled: Version::NONE,
@@ -417,6 +418,7 @@ impl Engine {
             reaping: None,
             has_long: false,
             peers: replication::Peers::default(),
+            lookups: Lookups::default(),
             statistics: Statistics::default(),
         }
     }

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! Where a client waits for each answer, a turn has one command, and the time is its own. In a pipeline it is the average of those around it.
+//! A command on keys that another thread executes is timed until its reply.
 //!
 //! Lives here: the numbers. Not here: which command has which number (`runtime`), how they are shown (`node::redis`).
 
@@ -20,6 +21,8 @@ pub struct Commands {
     counts: Vec<Count>,
     times: Vec<Option<Box<Histogram>>>,
     last: Option<u32>,
+    /// A command that this turn has passed to another thread. Its sample comes with its reply.
+    passed_on: Option<u32>,
     errors: BTreeMap<String, u64>,
 }
 
@@ -77,9 +80,28 @@ impl Commands {
     /// A turn has ended, in which each command took so long.
     #[inline]
     pub fn end_turn(&mut self, each_ns: u64) {
-        if let Some(last) = self.last.take() {
-            self.times[last as usize].get_or_insert_default().add(each_ns, 1);
+        let passed_on = self.passed_on.take();
+        if let Some(last) = self.last.take().filter(|last| Some(*last) != passed_on) {
+            self.add_sample(last, each_ns);
         }
+    }
+
+    /// Records that this turn says nothing of a command's time.
+    pub(crate) fn pass_on(&mut self, number: u32) {
+        self.passed_on = Some(number);
+    }
+
+    /// Records the time of one call.
+    #[inline]
+    pub(crate) fn add_sample(&mut self, number: u32, ns: u64) {
+        if let Some(times) = self.times.get_mut(number as usize) {
+            times.get_or_insert_default().add(ns, 1);
+        }
+    }
+
+    /// The calls of all commands.
+    pub(crate) fn calls_count(&self) -> u64 {
+        self.counts.iter().map(|count| count.calls).sum()
     }
 
     /// Counts from here on.

@@ -146,6 +146,7 @@ impl Caller<'_> {
         let done = host.execute(step, &mut |keys| {
             let answer = Answer::within(reply, *protocol, Bound::own(spec, bytes_max));
             let mut work = Work { keys, answer, now: *now, random, events: events.as_deref_mut(), registry };
+            work.count_reads(spec, words);
             let done = work.run(spec, words);
             if !work.answer.close() {
                 watch.end(Stop::Ended(Ending::OutOfMemory));

@@ -580,10 +580,9 @@ impl Engine {
 
     fn inspect<'e>(&'e mut self, key: &Key<'_>, now: Timestamp) -> Reply<'e> {
         let hash = self.index.hash(key);
-        match self.find(hash, key.bytes, now.seconds()) {
-            Some(found) => Reply::Item(self.item(self.index.slot(found.place), now.seconds())),
-            None => Reply::NotFound,
-        }
+        let found = self.find(hash, key.bytes, now.seconds());
+        self.lookups.count(found.is_some());
+        found.map_or(Reply::NotFound, |found| Reply::Item(self.item(self.index.slot(found.place), now.seconds())))
     }
 }
 

@@ -337,6 +337,7 @@ pub fn shards(cores: &[CoreFigures], options: &Options) -> Lines {
         put("dead_bytes", core.engine.segment_bytes.saturating_sub(core.engine.item_bytes));
         put("gets", core.counters.cmd_get);
         put("sets", core.counters.cmd_set);
+        put("calls", core.counters.cmd_redis);
         put("evictions", core.engine.evicted);
         put("accepted", core.counters.total_connections);
         put("moved", core.counters.connections_moved);

@@ -7,11 +7,13 @@
 //!
 //! Lives here: the choice. Not here: the rows (`call::builtin`), the answers (`server`, `keyspace`, `sample`, `orders`).
 
+use std::time::Instant;
+
 use super::definitions::query_of;
 use super::server::cluster::{self, Sight};
 use super::server::{self, clients, commands, config, disk, info, sentinel, slow, unsupported};
 use super::txn::global;
-use super::{Done, RedisState, disk_syncs, jobs, orders, refused, sample, unknown, written};
+use super::{Done, RedisState, disk_syncs, jobs, orders, refused, sample, slow_calls, unknown, written};
 use crate::call::Answer;
 use crate::call::builtin::NOT_AMONG_OTHERS;
 use crate::call::builtin::query::{Keyspace, Query, Script};
@@ -20,6 +22,7 @@ use crate::engine::DISK_FAILED;
 use crate::node::control::{Response, reply_to};
 use crate::node::state::NodeState;
 use crate::node::users::{Editor, acl};
+use crate::observe::slow::SlowCall;
 use crate::runtime::connection::redis::identity::REDIS_VERSION;
 use crate::runtime::shared::requests::{ControlRequest, OwnedQuestion};
 use crate::time::Exptime;
@@ -170,7 +173,11 @@ fn answering<W: FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static>(
     let (cores, question) = (redis.keyspace.cores.clone(), question.clone());
     let ControlRequest { core, ticket, framing, .. } = *request;
     move || {
-        let bytes = written(&question, |words, answer| write(question.database, words, answer));
+        let bytes = written(&question, |words, answer| {
+            let (began, done) = (Instant::now(), write(question.database, words, answer));
+            slow_calls::note(&cores, core, ticket, began, || SlowCall::kept(words));
+            done
+        });
         reply_to(&cores, core, ticket, framing, &Reply::Text(&bytes), false);
     }
 }

@@ -39,6 +39,7 @@ mod orders;
 pub(crate) mod pubsub;
 pub mod sample;
 pub mod server;
+mod slow_calls;
 pub mod tracking;
 pub(crate) mod txn;
 mod workers;

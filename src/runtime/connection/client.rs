@@ -78,6 +78,8 @@ pub(super) struct ClientState {
     pub pushes: Pushes,
     /// Scope and time of its last request to the control plane.
     pub control_request: (Scope, u64),
+    /// The number of that request's command, if its time counts for `INFO commandstats`.
+    pub timed_command: Option<u16>,
     /// `CLIENT REPLY` has turned the answer to that request off. Other threads do not look at that.
     pub is_control_quiet: bool,
 }
@@ -120,6 +122,7 @@ impl ClientState {
             listening: None,
             pushes: Pushes::default(),
             control_request: (Scope::Nothing, 0),
+            timed_command: None,
             is_control_quiet: false,
         }
     }
@@ -274,7 +277,7 @@ impl ClientState {
 
     /// The control plane has answered: the barrier is lifted.
     pub fn control_answered(&mut self, close: bool) {
-        (self.control_pending, self.dumping, self.key_wait) = (false, false, None);
+        (self.control_pending, self.dumping, self.key_wait, self.timed_command) = (false, false, None, None);
         self.input.closing |= close;
     }
 

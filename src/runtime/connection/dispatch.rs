@@ -513,6 +513,8 @@ pub(super) fn await_control(
     let ticket = client.next_ticket(requester);
     (client.key_wait, client.has_given_way) = (blocking::KeyWait::of(&control, ticket), false);
     client.await_thread(&framing.head, control.scope(), context);
+    client.timed_command = redis::timed_command(&control, &framing.head, context.protocol.registry);
+    client.timed_command.into_iter().for_each(|number| context.commands.pass_on(number.into()));
     context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
     Outcome::Done
 }

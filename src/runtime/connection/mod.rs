@@ -500,6 +500,13 @@ impl Connection {
         }
     }
 
+    /// Records the time of the command that another thread has just answered.
+    pub(super) fn time_control(&self, context: &mut Context) {
+        if let Some(&ClientState { timed_command: Some(number), control_request: (_, asked_ns), .. }) = self.client() {
+            context.commands.add_sample(number.into(), context.ns.saturating_sub(asked_ns));
+        }
+    }
+
     /// As `control_answered`. Returns as much of the answer as the client wants, for its slot.
     pub(super) fn end_control(&mut self, answer: Vec<u8>, close: bool) -> ReplyBytes<'static> {
         self.control_answered(close);

@@ -210,7 +210,8 @@ impl Core {
         let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
         deps.mesh.access.open(&mut deps.shard.engine, crossing);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
-        let publisher = Publisher::new(&deps.mesh.own_state().board);
+        let (publisher, slow) = (Publisher::new(&deps.mesh.own_state().board), SlowRequests::new(deps.slow_ms));
+        deps.mesh.shared.services.settings.slow_ns.store(slow.least_ns, Relaxed);
         Self {
             context: Context {
                 shard: deps.shard,
@@ -221,7 +222,7 @@ impl Core {
                 ns,
                 latency: Latency::default(),
                 commands: Commands::new(deps.protocol.registry.specs().len() + ROWS.len()),
-                slow: SlowRequests::new(deps.slow_ms),
+                slow,
                 looked_ns: 0,
                 unsampled: 0,
                 sampled_ns: 0,
@@ -457,6 +458,7 @@ impl Core {
                     if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
                         && connection.generation == ticket.generation
                     {
+                        connection.time_control(&mut self.context);
                         let reply = connection.end_control(bytes, close);
                         self.hold_for_control(ticket.connection);
                         self.place(ticket, reply);

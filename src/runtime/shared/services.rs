@@ -115,6 +115,8 @@ pub struct Services {
     pub(crate) channels: ChannelQueue,
     /// The Lua scripts that clients have sent.
     pub(crate) scripts: Arc<Scripts>,
+    /// The hits and misses of commands on copies.
+    pub(crate) lookups: Arc<crate::call::lookups::Lookups>,
     /// The jobs of the program that embeds the node.
     pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
     /// `--note`.
@@ -208,6 +210,7 @@ impl Services {
             unproven: Service::new(admitted.clone(), limits::PEER_UNPROVEN_MAX),
             has_nodes: AtomicBool::new(is_ring),
             scripts,
+            lookups: Arc::default(),
             jobs: Arc::default(),
             note: Default::default(),
             flash: Default::default(),

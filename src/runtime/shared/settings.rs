@@ -15,6 +15,8 @@ use socket2::{SockRef, TcpKeepalive};
 pub(crate) struct Settings {
     /// `tcp-keepalive`, in seconds; 0 for no probes.
     pub keepalive_s: AtomicU32,
+    /// `slowlog-log-slower-than` in nanoseconds, for threads other than the cores.
+    pub slow_ns: AtomicU64,
     /// `client-output-buffer-limit normal`.
     pub normal_output: OutputLimit,
     /// `client-output-buffer-limit pubsub`. Until it is set, a subscriber's hard limit follows from the node's memory.
@@ -50,7 +52,13 @@ impl Default for Settings {
     fn default() -> Self {
         let normal_output = OutputLimit::default();
         let listener_output = Arc::new(OutputLimit { hard_bytes: BY_MEMORY.into(), ..OutputLimit::default() });
-        Self { keepalive_s: KEEPALIVE_S.into(), normal_output, listener_output, control: Mutex::default() }
+        Self {
+            keepalive_s: KEEPALIVE_S.into(),
+            slow_ns: u64::MAX.into(),
+            normal_output,
+            listener_output,
+            control: Mutex::default(),
+        }
     }
 }
 

@@ -337,12 +337,14 @@ fn store_for(work: &mut Work<'_>, words: &[&[u8]], unit: Unit, command: &str) ->
 }
 
 fn getset(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    work.keys.count_read(words[1]);
     get(work, words)?;
     store(work, words[1], words[2], None, false)?;
     Ok(Done::Answered)
 }
 
 fn getdel(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    work.keys.count_read(words[1]);
     get(work, words)?;
     if work.keys.remove(words[1]) {
         work.event(b'g', "del", words[1]);
@@ -362,6 +364,7 @@ fn getex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         at += 1;
     }
     let key = words[1];
+    work.keys.count_read(key);
     let Some(text) = text(work.keys, key)? else {
         work.answer.null();
         return Ok(Done::Answered);

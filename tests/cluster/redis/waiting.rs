@@ -2,12 +2,20 @@
 //!
 //! Lives here: the rings for the stories of waiting clients, and the cost of a wait. Not here: moves between nodes (`moves`).
 
+use std::net::TcpStream;
 use std::time::Duration;
 
+use support::node::Client;
 use support::redis::Redis;
 use support::ring::Ring;
 use support::stories::queues;
 use support::wait::until;
+
+/// The Redis commands that a node's cores have executed, with the nodes' own looks at keys.
+fn calls_count(address: &str, cores_count: usize) -> u64 {
+    let mut node = Client::new(TcpStream::connect(address).unwrap());
+    (0..cores_count).map(|core| node.stat("shards", &format!("{core}:calls")).parse::<u64>().unwrap()).sum()
+}
 
 /// Tells a story to two nodes, with one copy and with two.
 fn with_each_ring(story: impl Fn(&str, &str)) {
@@ -77,11 +85,7 @@ fn a_key_with_many_waiters_is_looked_at_as_often_as_a_key_with_one() {
     });
     let keys = std::iter::repeat_n(&crowded, 40).chain([&quiet]);
     let _workers: Vec<Redis> = keys.map(|key| Redis::waiting(&ring.id(0), &format!("BLPOP {key} 0"))).collect();
-    let mut clients = [0, 1].map(|node| Redis::connect(&ring.id(node)));
-    let mut looks = |node: usize| {
-        let info = clients[node].ask("INFO stats");
-        info.lines().find_map(|line| line.strip_prefix("total_commands_processed:")).unwrap().parse::<u64>().unwrap()
-    };
+    let looks = |node: usize| calls_count(&ring.id(node), 1);
     let before = [looks(0), looks(1)];
     let mut writers = [0, 1].map(|node| Redis::connect(&ring.id(node)));
     until(|| {
@@ -101,14 +105,8 @@ fn a_key_with_many_waiters_is_looked_at_as_often_as_a_key_with_one() {
 fn an_idle_key_is_not_looked_at_and_its_waiter_hears_of_a_push_at_another_node() {
     with_each_ring(|worker_node, producer_node| {
         let workers: Vec<Redis> = (0..20).map(|number| Redis::waiting(worker_node, &format!("BLPOP q{number} 0"))).collect();
-        let mut clients = [worker_node, producer_node].map(Redis::connect);
-        let mut commands_count = || {
-            let of_node = |client: &mut Redis| {
-                let info = client.ask("INFO stats");
-                info.lines().find_map(|line| line.strip_prefix("total_commands_processed:")).unwrap().parse::<u64>().unwrap()
-            };
-            clients.iter_mut().map(of_node).sum::<u64>()
-        };
+        let commands_count = || calls_count(worker_node, 2) + calls_count(producer_node, 2);
+        let mut producer = Redis::connect(producer_node);
         // Half a second has 25 rounds.
         until(|| {
             let before = commands_count();
@@ -117,7 +115,7 @@ fn an_idle_key_is_not_looked_at_and_its_waiter_hears_of_a_push_at_another_node()
         });
         for (number, mut worker) in workers.into_iter().enumerate() {
             let start = std::time::Instant::now();
-            assert_eq!(clients[1].ask(&format!("RPUSH q{number} job")), "1");
+            assert_eq!(producer.ask(&format!("RPUSH q{number} job")), "1");
             assert_eq!(worker.answer(), format!("q{number} job"));
             assert!(start.elapsed() < Duration::from_secs(5), "only the look every minute has found it");
         }

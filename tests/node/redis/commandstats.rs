@@ -1,6 +1,6 @@
 //! What `INFO` counts of the commands of Redis clients.
 //!
-//! Lives here: commands that wait, transactions and scripts. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
+//! Lives here: commands that wait, transactions and scripts, and the totals. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
 
 use support::node::Node;
 use support::redis::Redis;
@@ -65,4 +65,68 @@ fn the_commands_of_scripts_count_wherever_these_run() {
 fn command_list_has_the_names_of_commandstats() {
     let names = connect(&Node::start(&["--cores", "1"])).ask("COMMAND LIST");
     assert!(["get", "client", "client|list"].iter().all(|name| names.split(' ').any(|own| own == *name)), "{names}");
+}
+
+/// Hits, misses and commands.
+fn traffic(client: &mut Redis) -> [u64; 3] {
+    let info = client.ask("INFO stats");
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap();
+    ["keyspace_hits:", "keyspace_misses:", "total_commands_processed:"].map(field)
+}
+
+/// Symptom: the hit ratio had only `GET`, and transactions and scripts on several cores were no commands. Cause: `INFO` showed
+/// memcached's counters. Cure: each read of a key counts, and each command once.
+#[test]
+fn info_counts_each_read_and_each_command() {
+    for options in [&["--cores", "1"][..], &["--cores", "4"], &["--cores", "4", "--crossing", "hop"]] {
+        let server = Node::start(options);
+        let mut client = connect(&server);
+        assert_eq!(client.ask("HSET hash f v; SET string v"), "1; OK");
+        let script = "redis.call('get',KEYS[1])redis.call('hlen',KEYS[2])redis.call('get',KEYS[3])";
+        for (commands, [hits, misses, count]) in [
+            ("HGET hash f; HGETALL absent; TTL hash; EXISTS absent", [2, 2, 4]),
+            ("HSET hash g v; INCR n; EXPIRE n 600", [0, 0, 3]),
+            ("GETEX string; GETRANGE absent 0 1", [1, 1, 2]),
+            ("MGET string a b c", [1, 3, 1]),
+            ("MULTI; GET string; GET a; GET b; EXEC", [1, 2, 5]),
+            ("WATCH a; MULTI; GET string; SUNION a b; EXEC", [1, 2, 5]),
+            (&format!("EVAL {script} 3 string hash absent"), [2, 1, 4]),
+        ] {
+            let before = traffic(&mut client);
+            client.ask(commands);
+            let after = traffic(&mut client);
+            // One `INFO` lies between the two readings.
+            assert_eq!(
+                [0, 1, 2].map(|index| after[index] - before[index]),
+                [hits, misses, count + 1],
+                "{options:?}: {commands}"
+            );
+        }
+        assert_eq!(client.ask("CONFIG RESETSTAT"), "OK");
+        server.connect().ask("get a b\r\n", "END\r\n");
+        assert_eq!(traffic(&mut client), [0, 2, 3]);
+    }
+}
+
+/// Symptom: `SLOWLOG` lacked the slowest commands, and `commandstats` gave them microseconds. Cause: only the cores timed theirs.
+#[test]
+fn the_commands_of_other_threads_are_timed() {
+    let server = Node::start(&["--cores", "4"]);
+    let mut client = connect(&server);
+    let script = "local start = os.clock() while os.clock() - start < 0.05 do end return redis.call('exists', unpack(KEYS))";
+    assert_eq!(client.call(&["EVAL", script, "6", "a", "b", "c", "d", "e", "f"]), "0");
+    assert!(client.ask("SLOWLOG GET").contains("EVAL local start"));
+    let info = client.ask("INFO commandstats");
+    let us = info.split("cmdstat_eval:calls=1,usec=").nth(1).and_then(|rest| rest.split(',').next()?.parse::<u64>().ok());
+    assert!(us.is_some_and(|us| us >= 40_000), "{info}");
+    assert_eq!(client.ask("CONFIG SET slowlog-log-slower-than 0"), "OK");
+    for (commands, entry) in [
+        ("KEYS x*", "KEYS x*"),
+        ("RANDOMKEY", "RANDOMKEY"),
+        ("SUNIONSTORE a b c d e f", "SUNIONSTORE a b c d e f"),
+        ("WATCH a; MULTI; INCR a; GET b; EXEC", "EXEC incr get"),
+    ] {
+        client.ask(&format!("SLOWLOG RESET; {commands}"));
+        assert_eq!(client.ask("SLOWLOG GET").matches(entry).count(), 1, "{commands}");
+    }
 }

@@ -108,6 +108,10 @@ impl Keys for Across<'_, '_> {
         self.owner(key).part(key, choose)
     }
 
+    fn count_read(&mut self, key: &[u8]) {
+        self.owner(key).count_read(key);
+    }
+
     fn facts(&mut self, key: &[u8]) -> Option<Facts> {
         self.owner(key).facts(key)
     }

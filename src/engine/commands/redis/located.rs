@@ -4,12 +4,14 @@
 //!   HSET h f v     Keys::get --> index, header --> Located --> Keys::splice: neither is read again
 //! ```
 //!
-//! Lives here: this lookup. Not here: how long its result is valid (`Here`), the removal of expired items (`memcached`).
+//! Lives here: this lookup, and those by name. Not here: how long its result is valid (`Here`), the removal of expired items (`memcached`).
 
+use super::Here;
+use crate::call::Kind;
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
 use crate::engine::store::item::Record;
-use crate::key::Key;
+use crate::key::{Key, KeyBuffer};
 use crate::time::Timestamp;
 
 /// A readable item. Valid until the index or the length of a record changes.
@@ -57,6 +59,25 @@ impl Engine {
             return self.locate_unusual(hash, key, now);
         }
         Some(Located::new(hash, Found { place, location: slot.location() }, record))
+    }
+
+    /// The version of a key's item; 0 if the key is absent.
+    pub fn version_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> u64 {
+        self.record_of_name(name, database, now).map_or(0, |record| record.version().bits())
+    }
+
+    /// The type of a key, if it exists.
+    pub(crate) fn kind_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<Kind> {
+        self.record_of_name(name, database, now).map(|record| record.typing().kind)
+    }
+
+    fn record_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<Record<'_>> {
+        self.advance(now);
+        let mut buffer = KeyBuffer::new();
+        let key = Key::in_database(name, database, &mut buffer)?;
+        self.show_key(key.bytes);
+        let (_, found) = Here::new(self, database, now).find(&key)?;
+        Some(self.log.record(found.location))
     }
 
     /// Slow path of `locate_item`: another key has the same tag, the item is no longer readable, or the key has an upstream.

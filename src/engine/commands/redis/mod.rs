@@ -68,6 +68,8 @@ pub(in crate::engine) struct Here<'e> {
     is_scripted: bool,
     /// The client uses `CLIENT TRACKING`, which covers the keys that its script reads.
     is_tracked: bool,
+    /// The next lookups that count as hits or misses: see `Keys::count_read`.
+    reads_count: u32,
 }
 
 /// How a handler looks at a key: `Keys::get`, `Keys::peek` or `Keys::glance`.
@@ -95,6 +97,7 @@ impl<'e> Here<'e> {
             is_returned,
             is_scripted,
             is_tracked: false,
+            reads_count: 0,
         }
     }
 
@@ -256,25 +259,6 @@ impl Engine {
         if goes_whole { item_bytes_max } else { share_bytes.max(item_bytes_max) }
     }
 
-    /// The version of a key's item; 0 if the key is absent.
-    pub fn version_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> u64 {
-        self.record_of_name(name, database, now).map_or(0, |record| record.version().bits())
-    }
-
-    /// The type of a key, if it exists.
-    pub(crate) fn kind_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<Kind> {
-        self.record_of_name(name, database, now).map(|record| record.typing().kind)
-    }
-
-    fn record_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<item::Record<'_>> {
-        self.advance(now);
-        let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(name, database, &mut buffer)?;
-        self.show_key(key.bytes);
-        let (_, found) = Here::new(self, database, now).find(&key)?;
-        Some(self.log.record(found.location))
-    }
-
     /// Frees the copy of a long value that a command has read: the copy lies outside `--memory_size`.
     #[inline]
     fn trim_joined(&mut self) {
@@ -353,7 +337,8 @@ impl Here<'_> {
     }
 
     fn show(&mut self, name: &[u8], look: Look) -> Option<Stored<'_>> {
-        let Located { hash, found, record_bytes, value_offset, value_bytes, is_extended } = self.locate(name)?;
+        let located = self.locate(name);
+        let Located { hash, found, record_bytes, value_offset, value_bytes, is_extended } = self.counted(located)?;
         if is_extended && matches!(look, Look::Use | Look::Peek) {
             self.load(found, hash)?;
         }
@@ -388,6 +373,16 @@ impl Here<'_> {
         if self.engine.listeners.wants_arrivals() {
             self.engine.note_arrival(key.bytes);
         }
+    }
+
+    /// Counts the result of a lookup, if `count_read` has announced it.
+    #[inline(always)]
+    fn counted<T>(&mut self, found: Option<T>) -> Option<T> {
+        if self.reads_count > 0 {
+            self.reads_count -= 1;
+            self.engine.lookups.count(found.is_some());
+        }
+        found
     }
 
     /// Notes a use of an item.
@@ -564,6 +559,10 @@ impl Keys for Here<'_> {
         self.show(key, Look::Use)
     }
 
+    fn count_read(&mut self, _: &[u8]) {
+        self.reads_count += 1;
+    }
+
     fn defer(&mut self, offset: usize, source: Box<dyn deferred::Source>) -> Option<Box<dyn deferred::Source>> {
         if self.is_scripted { Some(source) } else { self.engine.long_answer.add(offset, source) }
     }
@@ -579,7 +578,8 @@ impl Keys for Here<'_> {
     fn part(&mut self, name: &[u8], choose: &dyn Fn(usize) -> Range<usize>) -> Option<Part<'_>> {
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer)?;
-        let (hash, found) = self.find(&key)?;
+        let found = self.find(&key);
+        let (hash, found) = self.counted(found)?;
         self.note_use(found);
         let record = self.engine.log.record(found.location);
         let (kind, length) = (record.typing().kind, self.engine.log.value(record).len());
@@ -711,6 +711,7 @@ impl Keys for Here<'_> {
         let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
         let Some((hash, found)) = self.find(&key) else { return Ok(false) };
         self.engine.admit_expiry(key.bytes, deadline)?;
+        self.note_use(found);
         // The upstream gets the value with its new expiry.
         if self.engine.is_saved(key.bytes) && self.engine.load(found, hash) != Fetch::Ready {
             return Err(Fault::Line(flash::UNREADABLE));

@@ -63,9 +63,9 @@ pub(crate) fn answer(
         Config::Set => set(node, redis, words)?,
         Config::ResetStat => {
             node.reset();
-            redis.history = Default::default();
             node.cores.tell_all(|core| core.context.commands.clear());
             node.cores.shared.services.scripts.tally.clear();
+            redis.history = super::info::History::from_now(node);
         }
         Config::Rewrite => return Err("ERR The server is running without a config file".into()),
     }

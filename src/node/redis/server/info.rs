@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use super::traffic::Traffic;
 use super::{clients, config, disk, slow};
 use crate::call::Answer;
 use crate::call::builtin::query::Memory;
@@ -60,6 +61,14 @@ pub(crate) struct History {
     output: Pace,
     /// Most memory that any `INFO` has found in use.
     peak_bytes: u64,
+    traffic_at_reset: Traffic,
+}
+
+impl History {
+    /// The history of a node whose other counters were just reset.
+    pub(super) fn from_now(node: &NodeState) -> Self {
+        Self { traffic_at_reset: Traffic::take(&node.cores), ..Self::default() }
+    }
 }
 
 /// What all sections are made of.
@@ -69,6 +78,7 @@ struct Figures<'a> {
     /// Where the database is that the client has chosen.
     place: u8,
     counters: Counters,
+    traffic: Traffic,
     engine: Statistics,
     process: ProcessFigures,
     connections: u64,
@@ -98,13 +108,15 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     let (everything, default) = (is("all") || is("everything"), names.is_empty() || is("default"));
     let cores = node.figures();
     let (counters, engine) = totals(&cores);
-    let per_second = redis.pace.take(commands(&counters));
+    let traffic = Traffic::take(&node.cores).since(redis.history.traffic_at_reset);
+    let per_second = redis.pace.take(traffic.commands);
     let history = &mut redis.history;
     history.input.take(counters.bytes_read);
     history.output.take(counters.bytes_written);
     history.peak_bytes = history.peak_bytes.max(engine.segment_bytes + engine.index_bytes);
     let figures = Figures {
         counters,
+        traffic,
         engine,
         process: node.process(),
         connections: cores.iter().map(|core: &CoreFigures| u64::from(core.connections)).sum(),
@@ -240,24 +252,6 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
     ])
 }
 
-/// Commands of all doors.
-fn commands(counters: &Counters) -> u64 {
-    let Counters { cmd_get, cmd_set, cmd_touch, cmd_meta, cmd_redis, cmd_flush, .. } = counters;
-    let Counters { delete_hits, delete_misses, incr_hits, incr_misses, decr_hits, decr_misses, .. } = counters;
-    cmd_get
-        + cmd_set
-        + cmd_touch
-        + cmd_meta
-        + cmd_redis
-        + cmd_flush
-        + delete_hits
-        + delete_misses
-        + incr_hits
-        + incr_misses
-        + decr_hits
-        + decr_misses
-}
-
 fn stats(figures: &Figures<'_>) -> Lines {
     let (counters, engine, cross_node) = (&figures.counters, &figures.engine, &figures.redis.cross_node);
     let counts = figures
@@ -273,7 +267,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
     let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
         ("total_connections_received", counters.total_connections.to_string()),
-        ("total_commands_processed", commands(counters).to_string()),
+        ("total_commands_processed", figures.traffic.commands.to_string()),
         ("instantaneous_ops_per_sec", figures.per_second.to_string()),
         ("total_net_input_bytes", counters.bytes_read.to_string()),
         ("total_net_output_bytes", counters.bytes_written.to_string()),
@@ -282,8 +276,8 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("rejected_connections", counters.rejected_connections.to_string()),
         ("expired_keys", engine.expired.to_string()),
         ("evicted_keys", engine.evicted.to_string()),
-        ("keyspace_hits", counters.get_hits.to_string()),
-        ("keyspace_misses", counters.get_misses.to_string()),
+        ("keyspace_hits", (counters.get_hits + figures.traffic.hits).to_string()),
+        ("keyspace_misses", (counters.get_misses + figures.traffic.misses).to_string()),
         ("pubsub_channels", names(ChannelKind::Channel)),
         ("pubsub_patterns", names(ChannelKind::Pattern)),
         ("pubsubshard_channels", names(ChannelKind::Shard)),

@@ -13,6 +13,7 @@ pub mod info;
 pub(in crate::node) mod scripts;
 pub(in crate::node) mod sentinel;
 pub(crate) mod slow;
+mod traffic;
 pub(in crate::node) mod transfer;
 pub(super) mod unsupported;
 

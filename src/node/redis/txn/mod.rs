@@ -30,10 +30,12 @@ use self::blocking::table::{Client, Waiters};
 use self::cross_database::Queued;
 use self::ring::CrossNode;
 use self::watches::Watches;
+use super::slow_calls;
 use crate::arena::deferred;
 use crate::call::batch::{self, Batch, Runner, reach};
 use crate::call::images::Images;
 use crate::call::upstream::{NOT_LOADED, each_needed};
+use crate::call::words::with_words;
 use crate::call::{Answer, Done, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry, monitor};
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
@@ -41,6 +43,7 @@ use crate::node::disk::Persistence;
 use crate::node::options::Options;
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
+use crate::observe::slow::SlowCall;
 use crate::protocol::Head;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
@@ -219,17 +222,9 @@ impl Transactions {
         self.receipts.get_mut().clear();
         let bytes = match request {
             OwnedTogether::Call { batch, may_wait: true } => return blocking::begin(self, client, batch),
-            OwnedTogether::Call { batch, .. } if mixed::asks_node(self, &batch) => global::answer(self, &batch),
-            OwnedTogether::Call { batch, .. } => {
-                let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = self.execute(&batch, &[], None, Precedence::Newcomer);
-                bytes
-            }
+            OwnedTogether::Call { batch, .. } => self.answer_call(client, &batch),
             OwnedTogether::Exec { batch, is_resp3, .. } => {
-                let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                watches::end(self, client.reader(), |transactions, watched| match watched {
-                    Some(watched) => mixed::execute(transactions, &batch, watched, protocol),
-                    None => watches::ABORTED.to_vec(),
-                })
+                self.answer_transaction(client, &batch, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 })
             }
             OwnedTogether::Watch { keys } => {
                 let keys = keys.into_iter().map(|(database, name)| KeyName { database, name: name.into() });
@@ -269,6 +264,31 @@ impl Transactions {
         if ticket != Ticket::NOBODY {
             self.answer_when_saved(client, bytes);
         }
+    }
+
+    /// Executes a command that cannot block, and returns its reply.
+    fn answer_call(&mut self, Client { core, ticket }: Client, batch: &Batch) -> Vec<u8> {
+        let began = Instant::now();
+        let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = match mixed::asks_node(self, batch) {
+            true => Ran::Answered(global::answer(self, batch)),
+            false => self.execute(batch, &[], None, Precedence::Newcomer),
+        };
+        let words = batch::calls(&batch.bytes).flat_map(|(call, words)| with_words(words, call.is_line, SlowCall::kept));
+        slow_calls::note(&self.cores, core, ticket, began, || words.collect());
+        bytes
+    }
+
+    /// Executes a transaction, and returns its reply. The slow log gets the names of its commands.
+    fn answer_transaction(&mut self, client: Client, batch: &Batch, protocol: Protocol) -> Vec<u8> {
+        let began = Instant::now();
+        let bytes = watches::end(self, client.reader(), |transactions, watched| match watched {
+            Some(watched) => mixed::execute(transactions, batch, watched, protocol),
+            None => watches::ABORTED.to_vec(),
+        });
+        let names = batch::calls(&batch.bytes).filter_map(|(call, _)| self.registry.spec(call.number)).map(|spec| spec.name);
+        let words = || SlowCall::kept(&std::iter::once("EXEC").chain(names).map(str::as_bytes).collect::<Vec<_>>());
+        slow_calls::note(&self.cores, client.core, client.ticket, began, words);
+        bytes
     }
 
     /// Answers a command or a transaction with an error, and executes nothing.
@@ -392,6 +412,7 @@ impl Transactions {
         let services = &self.cores.shared.services;
         (images.database, images.now_ms) = (self.cores.shared.databases.number_of(place), now.unix_ms);
         images.subscribers.get_or_insert_with(|| services.scripts.subscribers.clone());
+        images.lookups.get_or_insert_with(|| services.lookups.clone());
         images.answer_bytes_max = Some(self.answer_bytes_max);
         images.skips_events = !services.wants_events.load(Relaxed);
         images.tells_new_keys = services.wants_new_keys.load(Relaxed);

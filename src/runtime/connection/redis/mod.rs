@@ -48,7 +48,7 @@ use super::{Connection, Conversation, users};
 use crate::buffer::Buffer;
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
-use crate::call::{Answer, Protocol, batch};
+use crate::call::{Answer, Protocol, Registry, batch};
 use crate::command::{Call, ChannelKind, Channels, Command, Control, Error, Question, Reply, Together, Value, Verb};
 use crate::key::Key;
 use crate::limits;
@@ -58,6 +58,7 @@ use crate::protocol::{Framing, Head, Step};
 use crate::routing::Place;
 use crate::runtime::context::Context;
 use crate::runtime::os::sys;
+use crate::runtime::shared::disk_watermarks::Scope;
 use crate::runtime::shared::requests::{ChannelRequest, OwnedControl, OwnedTogether, Pause, Tracking};
 use crate::runtime::shared::settings::{OutputLimit, Settings};
 
@@ -144,6 +145,19 @@ pub(super) fn count(reply: &Reply<'_>, framing: &Framing<'_>, context: &mut Cont
         }
         _ if head.is_refusal() => context.commands.reject(registry.specs().len() + place),
         _ => context.commands.count(registry.specs().len() + place, reply.is_error()),
+    }
+}
+
+/// The number under which a request to another thread is timed. `None` unless it is a Redis command on keys that cannot block.
+pub(super) fn timed_command(control: &OwnedControl, head: &Head, registry: &Registry) -> Option<u16> {
+    let Head::Resp(head) = head else { return None };
+    match control {
+        _ if matches!(control.scope(), Scope::Nothing) => None,
+        OwnedControl::Together(OwnedTogether::Call { batch, may_wait }) => {
+            batch::calls(&batch.bytes).next().filter(|_| !may_wait).map(|(call, _)| call.number)
+        }
+        OwnedControl::Server(question) => registry.find(question.name),
+        _ => u16::try_from(registry.specs().len() + head.command()).ok(),
     }
 }
 

@@ -93,6 +93,20 @@ fn options_are_read_as_redis_reads_them() {
     }
 }
 
+/// Symptom: sessions that only `EXPIRE` renewed were evicted as unused.
+#[test]
+fn a_new_expiry_is_a_use_of_a_key() {
+    let mut shards = Shards::new(8, 1, Policy::Evict);
+    shards.ask("set k v");
+    let inspect = Command { key: Key::new(b"k"), verb: Verb::Inspect, value: Value::EMPTY };
+    for (line, is_use) in [("ttl k", false), ("expire k 600", true), ("pexpire k 600001", true), ("persist k", true)] {
+        shards.now = shards.now.plus_ms(9000);
+        shards.ask(line);
+        let is_used = matches!(shards.engines[0].execute(&inspect, shards.now), Reply::Item(item) if item.idle_s == 0);
+        assert_eq!(is_used, is_use, "{line}");
+    }
+}
+
 /// Symptom: TOUCH left OBJECT IDLETIME as it was. Cause: it only looked whether the key is there. Cure: it reads the key, of any type.
 #[test]
 fn touch_is_a_use_of_a_key() {

@@ -125,6 +125,7 @@ pub(super) fn slow_threshold(node: &NodeState, _: u8) -> String {
 
 pub(super) fn set_slow_threshold(node: &mut NodeState, value: &str) {
     let least_ns = value.parse::<u64>().map_or(u64::MAX, |us| us.saturating_mul(1000));
+    node.cores.shared.services.settings.slow_ns.store(least_ns, Relaxed);
     node.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
 }
 
