@@ -215,6 +215,8 @@ pub struct Registry {
     types: Vec<Type>,
     /// Whether each has subcommands.
     containers: Vec<bool>,
+    /// See `is_proportional`.
+    proportionals: Vec<bool>,
     names: HashMap<&'static str, u16, ahash::RandomState>,
     /// Those that `find_quick` finds, by the hash of their codes. Empty places have code 0.
     quick: Vec<(u128, u16)>,
@@ -248,6 +250,7 @@ impl Registry {
             assert!(before.is_none(), "two commands with the name {}", spec.name);
             self.specs.push(*spec);
             self.containers.push(false);
+            self.proportionals.push(DATA_GROUPS.contains(&spec.group) && !EXPANDING.contains(&spec.name));
         }
         // Subcommands may stand in front of their command.
         for spec in specs {
@@ -303,6 +306,12 @@ impl Registry {
     /// Whether the command with this number has subcommands.
     pub fn is_container(&self, number: u16) -> bool {
         self.containers.get(usize::from(number)).copied().unwrap_or(false)
+    }
+
+    /// Whether the time of a command follows from the lengths of its words and of its keys' values.
+    #[inline]
+    pub(crate) fn is_proportional(&self, number: u16) -> bool {
+        self.proportionals.get(usize::from(number)).copied().unwrap_or(false)
     }
 
     /// The command with this number.
@@ -394,6 +403,12 @@ fn place_of(code: u128) -> usize {
     let folded = (code >> 64) as u64 ^ (code as u64).rotate_left(29);
     (folded.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize
 }
+
+/// The groups whose commands run no code of a client, unlike scripts and jobs.
+const DATA_GROUPS: [&str; 10] =
+    ["string", "bitmap", "hyperloglog", "hash", "list", "set", "sorted-set", "geo", "stream", "generic"];
+/// Commands that make a long value of a short request.
+const EXPANDING: [&str; 4] = ["bitfield", "restore", "setbit", "setrange"];
 
 #[cfg(test)]
 mod tests {

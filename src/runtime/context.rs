@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 
 use super::connection::peer::PeerSetup;
-use super::mesh::Mesh;
+use super::mesh::{Mesh, take_news};
 use super::os::clock::TICK_NS_MAX;
 // Released under this path.
 pub use super::shared::requests::{
@@ -127,6 +127,12 @@ impl Context {
         {
             ordered.post(self.mesh.ordered.take());
         }
+        self.tell_changes();
+    }
+
+    /// The first half of `tell_news`.
+    #[inline]
+    pub(super) fn tell_changes(&mut self) {
         if self.shard.engine.has_news() {
             self.tell_all_news();
         }
@@ -139,18 +145,13 @@ impl Context {
             let key = Key::named(&event.key, numbers.place_of(event.database));
             cluster.zip(key).is_none_or(|(cluster, key)| teller_of(cluster, key.hash) == Some(cluster.view.me))
         };
-        if let Some(events) = self.shard.engine.take_events_told(tells_of) {
-            self.tell_events(events);
-        }
-        if let Some(changes) = self.shard.engine.take_changes() {
-            let ticket = Ticket::NOBODY;
-            self.tell_channels(ticket, ChannelRequest::Changes { changes });
-        }
-        if self.shard.engine.take_lost_reads() {
-            self.tell_channels(Ticket::NOBODY, ChannelRequest::Flushed);
-        }
-        if let Some(hashes) = self.shard.engine.take_arrived() {
-            self.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
+        for control in take_news(&mut self.shard.engine, tells_of) {
+            self.ask(ControlRequest {
+                core: self.shard.id,
+                ticket: Ticket::NOBODY,
+                control,
+                framing: Head::Text(Default::default()),
+            });
         }
     }
 

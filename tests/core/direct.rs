@@ -169,3 +169,30 @@ fn upkeep_keeps_pace_with_the_stores_of_a_turn() {
     let judged = core.context.shard.engine.statistics().judged;
     assert!(judged > 100_000 && judged_by_stores < judged / 100, "{judged_by_stores} of {judged}");
 }
+
+/// Symptom: `SET` with an expiry and `HGETALL` always hopped. Cause: they lack the flag `fast`. Cure: the size of their item decides.
+#[test]
+fn a_command_on_a_short_item_borrows_and_one_on_a_long_item_hops() {
+    let mut pair = Pair::new();
+    let ([short, long], id) = (pair.foreign_keys(), pair.connect());
+    let request = |line: &str| {
+        line.split(' ')
+            .fold(format!("*{}\r\n", line.split(' ').count()), |all, word| format!("{all}${}\r\n{word}\r\n", word.len()))
+    };
+    assert_eq!(pair.ask(id, &request(&format!("HSET {short} f v"))), ":1\r\n");
+    for field in 0..100 {
+        assert_eq!(pair.ask(id, &request(&format!("HSET {long} {field} {:v<100}", ""))), ":1\r\n");
+    }
+    for (line, borrows) in [
+        (format!("HGETALL {short}"), true),
+        (format!("HGETALL {long}"), false),
+        (format!("HGET {long} 1"), true),
+        (format!("SET {short} v EX 600"), true),
+        (format!("SETRANGE {short} 100000 v"), false),
+    ] {
+        let mut output = Buffer::default();
+        testing::publish_shard(&mut pair.owner);
+        testing::offering(&mut pair.owner, || pair.asker.receive(id, request(&line).as_bytes(), &mut output));
+        assert_eq!([output.flatten().is_empty(), pair.ask(id, "").is_empty()], [!borrows, borrows], "{line}");
+    }
+}

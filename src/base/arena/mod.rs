@@ -438,6 +438,13 @@ impl Arena {
         }
     }
 
+    /// As `note_dead_from`, unless an earlier second is noted. Only the thread that has the core's engine calls either.
+    pub(crate) fn lower_dead_from(&self, core: u16, second: Seconds) {
+        if let Some(noted) = self.dead_from_s.get(usize::from(core)).filter(|noted| noted.load(Ordering::Relaxed) > second.0) {
+            noted.store(second.0, Ordering::Relaxed);
+        }
+    }
+
     /// Whether that second has come for any core but this one. O(cores).
     pub(crate) fn has_dead_beside(&self, core: u16, now: Seconds) -> bool {
         let mut seconds = self.dead_from_s.iter().enumerate();

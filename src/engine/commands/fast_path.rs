@@ -2,7 +2,7 @@
 //! within a second.
 //!
 //! It decodes the header once, and examines only the first slot with the key's tag. It returns [`NotPlain`] for any other item,
-//! and whenever a client listens to keys or some keys are locked.
+//! for a key that is locked, and for a write of which a client must be told.
 //!
 //! Lives here: this shortcut, which has the same effects as `memcached` and `Engine::merge`. Not here: the rules for all other
 //! items (`memcached`, `store::put`).
@@ -68,6 +68,7 @@ impl Engine {
         if limits::item_total_bytes(key.bytes.len(), set.value.len()) > self.options.item_bytes_max as usize
             || self.may_write().is_err()
             || self.is_saved(key.bytes)
+            || self.listeners.must_hear_of(key)
             || set.exptime.early_ms() != 0
         {
             return Err(NotPlain);
@@ -93,7 +94,7 @@ impl Engine {
             return Err(NotPlain);
         };
         let has_marks = incoming.tombstone || incoming.stale || incoming.token_sent || incoming.typing != Typing::default();
-        if has_marks || expiry.expired(now.seconds()) || self.has_upstreams() {
+        if has_marks || expiry.expired(now.seconds()) || self.has_upstreams() || self.listeners.must_hear_of(key) {
             return Err(NotPlain);
         }
         let (hash, set) = (self.begin_plain(key, now)?, &Set { value, client_flags, ..Set::default() });
@@ -149,7 +150,7 @@ impl Engine {
         }
         #[cfg(feature = "planted_faults")]
         self.spill_for_test();
-        if self.listeners.is_active() || !self.lent.is_empty() || !matches!(key.encoding, Encoding::Plain) {
+        if self.lent.has(key) || !matches!(key.encoding, Encoding::Plain) {
             return Err(NotPlain);
         }
         Ok(self.index.hash(key))

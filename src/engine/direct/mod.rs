@@ -9,7 +9,8 @@
 //! So no read sees the inside of a transaction or a script, nor a write that could still vanish, and a forgotten opening costs only speed.
 //! The count of a use changes no answer, with any mixture of the old and the new bytes, so it closes nothing.
 //!
-//! Lives here: when stripes and gate open, and the uses that readers report. In reading order: `seqlock`, `exposed`, `reader`, `uses`.
+//! Lives here: when stripes and gate open, and the uses that readers report. In reading order: `seqlock`, `exposed`, `reader`, `uses`;
+//! `loans` lets other threads write too.
 //! Not here: the choice between a read and a message (`runtime::connection::direct`).
 //! Counters by bucket follow MICA (Lim et al., NSDI 2014).
 
@@ -24,6 +25,7 @@ use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
 
 mod exposed;
+mod loans;
 mod mistakes;
 mod reader;
 mod seqlock;
@@ -33,6 +35,7 @@ mod uses;
 
 pub(crate) use exposed::Exposed;
 use exposed::{Rules, StripeSet};
+pub(crate) use loans::LoanStart;
 pub use mistakes::DirectMistake;
 pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, prefetch_line};
 
@@ -46,6 +49,7 @@ pub(super) struct Direct {
     newer: Waiting,
     /// The gate stays closed up to here.
     gate_until: Progress,
+    owner: loans::Owner,
 }
 
 /// Closed stripes, and the last write that they wait for.
@@ -85,8 +89,8 @@ impl Engine {
         let exposed = Arc::new(Exposed::new(self.arena.clone(), self.index.view(), self.index.hasher()));
         self.index.expose(&exposed);
         self.log.expose(&exposed);
-        let (older, newer, gate_until) = (Waiting::NONE, Waiting::NONE, Progress::default());
-        self.direct = Some(Box::new(Direct { exposed: exposed.clone(), is_prompt: false, older, newer, gate_until }));
+        let (older, newer, gate_until, owner) = (Waiting::NONE, Waiting::NONE, Progress::default(), Default::default());
+        self.direct = Some(Box::new(Direct { exposed: exposed.clone(), is_prompt: false, older, newer, gate_until, owner }));
         exposed
     }
 
@@ -190,23 +194,6 @@ impl Engine {
                 break;
             }
         }
-    }
-
-    /// Whether another core may execute commands here while the owner is in the kernel: none leaves work behind that only the owner's
-    /// turn does, such as a record of the log or a message to a listener.
-    pub(crate) fn may_be_borrowed(&self) -> bool {
-        self.direct.as_ref().is_some_and(|direct| direct.is_prompt)
-            && !(self.has_journal() || self.follows_changes() || self.may_refuse)
-            && !(self.listeners.is_active() || self.listeners.awaits_any())
-            && self.may_be_visited()
-    }
-
-    /// Whether the transaction thread may lend and take back keys here meanwhile: no answer waits for a disk, a ring or an upstream.
-    pub(crate) fn may_be_visited(&self) -> bool {
-        self.options.replication.is_none()
-            && !(self.holds_answers() || self.near.is_on() || self.has_upstreams() || self.has_jobs_apart)
-            && self.unsaved.is_none()
-            && self.evictions.is_none()
     }
 }
 

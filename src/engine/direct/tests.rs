@@ -272,6 +272,39 @@ fn no_read_passes_while_a_key_is_lent() {
     assert!(bench.read("a") == Some(Some(b"0".to_vec())) && bench.engine.may_be_borrowed());
 }
 
+#[test]
+fn a_borrowed_write_needs_a_turn_of_the_owner_unless_the_log_ticks() {
+    let mut bench = Bench::new(16 << 20);
+    let needs_turn = |bench: &mut Bench, writes: bool| {
+        bench.engine.take_left_work();
+        let start = bench.engine.begin_loan();
+        if writes {
+            bench.set("a", b"1");
+        }
+        let needs_turn = bench.engine.end_loan(start);
+        assert_eq!(bench.engine.has_left_work(), needs_turn);
+        needs_turn
+    };
+    assert!(!needs_turn(&mut bench, true));
+    bench.engine.open_journal(Entries::default());
+    assert_eq!([true, false].map(|writes| needs_turn(&mut bench, writes)), [true, false]);
+    bench.engine.set_log_tick(true);
+    assert!(!needs_turn(&mut bench, true));
+}
+
+#[test]
+fn a_plain_request_stays_plain_beside_locked_and_tracked_keys() {
+    let mut bench = Bench::new(16 << 20);
+    bench.engine.track(&crate::engine::Wanted { reads: true, prefixes: vec![b"page:"[..].into()], keys_max: 10 });
+    bench.engine.note_read(b"read", 0, Default::default());
+    bench.engine.lend(b"lent", 0, START);
+    let are_plain = ["other", "read", "page:1", "lent"].map(|name| {
+        let key = Key::new(name.as_bytes());
+        [bench.engine.get_plain(&key, START).is_ok(), bench.engine.set_plain(&key, &Set::default(), START).is_ok()]
+    });
+    assert_eq!(are_plain, [[true, true], [true, false], [true, false], [false, false]]);
+}
+
 fn durability_law() {
     let mut bench = Bench::new(1 << 20);
     let sync = |bench: &mut Bench, position| {

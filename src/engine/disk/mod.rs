@@ -328,6 +328,10 @@ impl Engine {
         self.journal.review();
     }
 
+    pub(super) fn gate(&self) -> Gate {
+        self.journal.gate
+    }
+
     pub(crate) fn set_gate(&mut self, gate: Gate) {
         self.journal.gate = gate;
         self.journal.review();

@@ -434,7 +434,7 @@ impl Engine {
         spare(arena.limit_bytes(), staying).min(kept)
     }
 
-    fn evicts_for(&self, database: u8) -> bool {
+    pub(in crate::engine) fn evicts_for(&self, database: u8) -> bool {
         !self.options.eviction_disabled && !self.numbers.is_kept(database)
     }
 
@@ -599,12 +599,21 @@ impl Engine {
         let second = if can_spill {
             SPILLING.0
         } else if self.is_sweeping() || can_give || (has_free && self.options.eviction_disabled) {
-            SPILLING.0 + u32::from(self.has_flash())
+            self.earliest_dead_s()
         } else {
             let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
             self.counts.earliest_s.max(self.sweep.next_second()).min(flush_s)
         };
         self.arena.note_dead_from(self.options.core, Seconds(second));
+    }
+
+    /// Makes other cores wait for a tick of this one before they refuse a write, because its items have changed between two ticks.
+    pub(in crate::engine) fn note_unknown_dead(&self) {
+        self.arena.lower_dead_from(self.options.core, Seconds(self.earliest_dead_s()));
+    }
+
+    fn earliest_dead_s(&self) -> u32 {
+        SPILLING.0 + u32::from(self.has_flash())
     }
 
     /// Bytes that the cores should give back in their ticks. Ends a request that is met, or that no allowed eviction can meet.

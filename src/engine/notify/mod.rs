@@ -83,6 +83,13 @@ impl Listeners {
         self.is_active
     }
 
+    /// Whether a write of this key must be reported.
+    #[inline(always)]
+    pub fn must_hear_of(&self, key: &Key<'_>) -> bool {
+        self.is_active
+            && (self.wants_events || self.is_in_ring || self.readers.as_ref().is_some_and(|readers| readers.tracks(key)))
+    }
+
     /// Suppresses reports until `unmute`.
     pub fn mute(&mut self) {
         self.is_active = false;

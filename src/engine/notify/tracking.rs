@@ -135,13 +135,23 @@ impl Readers {
         self.invalidations.push(Invalidated { key: KeyName { database, name: name.into() }, readers, writer });
     }
 
+    /// Whether a key may have been read, or has a wanted prefix.
+    #[inline(never)]
+    pub fn tracks(&self, key: &Key<'_>) -> bool {
+        self.places.contains_key(&key.whole_hash()) || self.has_prefix_of(database_of(key.bytes).1)
+    }
+
+    fn has_prefix_of(&self, name: &[u8]) -> bool {
+        self.wanted.prefixes.iter().any(|prefix| name.starts_with(prefix))
+    }
+
     /// Invalidates a key that was read, or that has a wanted prefix.
     pub fn invalidate(&mut self, key: &[u8], writer: i32) {
         let (database, name) = database_of(key);
         let place = self.places.get(&Key::new(key).whole_hash()).copied();
         match place.filter(|place| *self.entries[*place as usize].key == *key) {
             Some(place) => self.invalidate_at(place, writer),
-            None if self.wanted.prefixes.iter().any(|prefix| name.starts_with(prefix)) => {
+            None if self.has_prefix_of(name) => {
                 self.invalidations.push(Invalidated {
                     key: KeyName { database, name: name.into() },
                     readers: Vec::new(),

@@ -64,6 +64,13 @@ impl Engine {
         Census { databases, is_exact }
     }
 
+    /// Whether the database with this id may have keys here.
+    pub(crate) fn may_have_keys_in(&mut self, place: u8, now: Timestamp) -> bool {
+        self.advance(now);
+        self.show_all();
+        self.counts.keys_in(place) > 0
+    }
+
     /// Recounts all keys, and panics if the running counts differ.
     pub(in crate::engine) fn verify_counts(&self) {
         let mut counts = Counts::default();

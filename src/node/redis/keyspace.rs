@@ -621,7 +621,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
     {
         return Piece { is_void: true, ..piece };
     }
-    let mut next = Some(first);
+    let mut next = look.names_of.is_none_or(|database| engine.may_have_keys_in(database, now)).then_some(first);
     let (mut steps, mut bytes, is_for_tag) = (0, 0, look.only_hash().is_some());
     while let Some(from) = next.filter(|_| piece.looked_at < wanted && steps < LOOKS_AT_ONCE && bytes < PIECE_BYTES_MAX) {
         // A line without items is a step, too.

@@ -103,11 +103,12 @@ pub(super) fn take_command(
     context: &mut Context,
     output: &mut Buffer,
 ) -> bool {
-    // A loan is short, and concerns one key. Whoever watches events gets them from the key's core, in order.
-    let is_long = matches!(command.verb, Verb::Call(call) if call.is_unusual() || call.is_heavy);
-    if is_long || context.shard.observer.wants_glance() || !may_overtake(client, &command.key, &framing.head) {
+    // Whoever watches events gets them from the key's core, in order.
+    if context.shard.observer.wants_glance() || !may_overtake(client, &command.key, &framing.head) {
         return false;
     }
+    // The events of this client's earlier commands go first.
+    context.tell_changes();
     let (standpoint, number) = (standpoint(context), context.number_of(&command.verb, &framing.head));
     let Context { mesh, shard, commands, now, .. } = context;
     let mut answer = |reply: &Reply<'_>| {
@@ -129,10 +130,12 @@ pub(super) fn take_command(
         answer(&found.map_or(Reply::NotFound, Reply::Item));
     } else {
         let Some(mut borrowed) = mesh.access.borrow(core, *now) else { return false };
-        if borrowed.engine().gets_cold_value(command) {
+        let engine = borrowed.engine();
+        if !engine.is_brief(command) || engine.gets_cold_value(command) {
             return false;
         }
-        match borrowed.engine().execute(command, *now) {
+        engine.set_writer(requester.descriptor);
+        match engine.execute(command, *now) {
             Reply::Busy => return false,
             reply => answer(&reply),
         }

@@ -91,7 +91,7 @@ fn take_whole(
             pins::with_database(&databases.pinned, command, framing, run)
         }
         Step::Command { command, framing, .. } => execute(client, requester, command, framing, context, output),
-        Step::Reply { framing, .. } if redis::awaits_invalidations(client, requester, &framing.head, context) => {
+        Step::Reply { framing, .. } if redis::awaits_earlier_pushes(client, requester, &framing.head, context) => {
             Outcome::Blocked
         }
         Step::Reply { reply, framing, .. } => {
@@ -195,7 +195,9 @@ pub(super) fn execute_at(
         {
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
-        _ if is_ordered && pipeline_order::must_stage(client, place, &framing.head, context) => {
+        _ if is_ordered
+            && pipeline_order::must_stage(client, place, &framing.head, || command.verb.effect().is_read(), context) =>
+        {
             pipeline_order::stage(client, requester, place, (command, framing), context)
         }
         Place::Here => execute_here(client, requester, command, framing, context, output),

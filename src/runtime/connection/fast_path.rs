@@ -176,7 +176,9 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
     };
     match place {
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
-        _ if is_ordered && pipeline_order::must_stage(client, place, &request.framing.head, context) => {
+        _ if is_ordered
+            && pipeline_order::must_stage(client, place, &request.framing.head, || request.set.is_none(), context) =>
+        {
             return stage(client, context);
         }
         // The replies to the pairs of an `MSET` must be combined, which the general path does.

@@ -39,7 +39,7 @@ impl Core {
     /// Publishes this core's finished writes to direct readers. Must precede all output that may reveal a change in the ring.
     #[inline]
     pub(crate) fn publish_shard(&mut self) {
-        if self.has_peers() && !self.context.mesh.sequencer.is_locked {
+        if self.has_peers() && self.context.mesh.sequencer.locked_since.is_none() {
             let ring = self.context.turn().map(|mut turn| turn.ring_state());
             self.context.shard.engine.publish(ring);
         }

@@ -63,7 +63,7 @@ use super::context::Context;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
 pub use super::mesh::record::Handover;
 use super::mesh::record::ReplyBytes;
-use super::mesh::{ForeignPrefetch, Mesh};
+use super::mesh::{ForeignPrefetch, Mesh, Outbox};
 use super::shared::Shared;
 use super::shared::requests::{ControlRequest, MembersRequest, Pause, Tracking};
 use crate::arena::Arena;
@@ -208,7 +208,9 @@ impl Core {
         let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
         let flash = FlashIo::begin(&mut deps.shard, &deps.mesh.shared);
         let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
-        deps.mesh.access.open(&mut deps.shard.engine, crossing);
+        let outbox =
+            Outbox { shared: deps.mesh.shared.clone(), channels: deps.channels.clone(), together: deps.together.clone() };
+        deps.mesh.access.open(&mut deps.shard.engine, crossing, outbox);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
         let (publisher, slow) = (Publisher::new(&deps.mesh.own_state().board), SlowRequests::new(deps.slow_ms));
         deps.mesh.shared.services.settings.slow_ns.store(slow.least_ns, Relaxed);
@@ -283,6 +285,7 @@ impl Core {
         self.context.charge_held();
         self.note_buffered();
         self.context.shard.engine.count_uses(self.context.now);
+        self.context.shard.engine.take_left_work();
         self.publisher.tick(&self.context);
     }
 
@@ -602,6 +605,7 @@ impl Core {
         let has_records = if self.has_parked() { self.context.mesh.has_announced() } else { self.context.mesh.has_inbound() };
         has_records
             || !self.inbox.is_empty()
+            || self.context.shard.engine.has_left_work()
             || self.has_news_of_sequencer()
             || self.context.mesh.must_catch_up()
             || self.has_news_for_nodes()

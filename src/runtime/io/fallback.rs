@@ -196,7 +196,7 @@ impl Streams {
         if !core.has_disk() && core.flash.is_none() {
             return;
         }
-        let has_more = core.log_turn();
+        let has_more = core.log_turn_outside_lock();
         while let Some(job) = core.poll_job() {
             core.delegate(job);
         }

@@ -16,17 +16,20 @@
 use std::sync::{Arc, OnceLock};
 
 use arrayvec::ArrayVec;
+use crossbeam_channel::Sender;
 
-use super::offer::{Audience, Loan};
 use super::signals::CoreSet;
-use super::visits::Offers;
+use super::visits::{Offers, Visit, take_news};
 use crate::cluster::coordinator::cross_core::{OtherCores, Standing};
 use crate::command::Item;
 use crate::engine::Engine;
 use crate::engine::direct::{self, Attempt, Exposed, Lookup, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
-use crate::routing::ShardId;
+use crate::protocol::Head;
+use crate::routing::{ShardId, Ticket};
+use crate::runtime::shared::Shared;
+use crate::runtime::shared::requests::{ControlRequest, OwnedControl};
 use crate::time::Timestamp;
 
 /// `--crossing`: the most that a core may do for a key of another core.
@@ -49,10 +52,18 @@ pub(crate) struct Access {
     reader: Reader,
     /// The reads of one command, from `finish_more` to `end_reads`.
     reads: Vec<Read>,
-    offers: bool,
-    /// Cores whose engines need a tick after a loan.
+    /// `None` unless the cores borrow each other's engines.
+    outbox: Option<Outbox>,
+    /// Cores whose engines need a turn after a loan.
     pub(super) to_wake: CoreSet,
     pub counts: AccessCounts,
+}
+
+/// The queues to the threads that tell clients of changed keys.
+pub(crate) struct Outbox {
+    pub shared: Arc<Shared>,
+    pub channels: Sender<ControlRequest>,
+    pub together: Sender<ControlRequest>,
 }
 
 /// Requests for keys of other cores that needed no message, since the start.
@@ -86,8 +97,9 @@ pub(crate) struct ReadsForPeers<'a> {
 
 /// Another core's engine, until this is dropped.
 pub(crate) struct Borrowed<'a> {
-    loan: Loan<'a, Engine>,
+    visit: Visit<'a>,
     core: ShardId,
+    outbox: &'a Outbox,
     to_wake: &'a mut CoreSet,
 }
 
@@ -113,17 +125,17 @@ impl Access {
             engines: engines.clone(),
             reader: Reader::default(),
             reads: Vec::new(),
-            offers: false,
+            outbox: None,
             to_wake: CoreSet::default(),
             counts: AccessCounts::default(),
         })
     }
 
     /// Opens this core's engine to the others, as far as `crossing` allows.
-    pub fn open(&mut self, engine: &mut Engine, crossing: Crossing) {
+    pub fn open(&mut self, engine: &mut Engine, crossing: Crossing, outbox: Outbox) {
         if self.shards.len() > 1 && crossing != Crossing::Hop {
             self.shards[usize::from(self.id.0)].get_or_init(|| engine.expose());
-            self.offers = crossing == Crossing::Borrow;
+            self.outbox = (crossing == Crossing::Borrow).then_some(outbox);
         }
     }
 
@@ -135,13 +147,11 @@ impl Access {
     /// Runs a system call, during which others may borrow this core's engine.
     #[inline]
     pub fn offering<R>(&mut self, engine: &mut Engine, call: impl FnOnce() -> R) -> R {
-        let audience = match self.offers {
-            true if engine.may_be_borrowed() => Audience::All,
-            true if engine.may_be_visited() => Audience::Thread,
-            _ => return call(),
-        };
+        if self.outbox.is_none() || !engine.may_be_offered() {
+            return call();
+        }
         // SAFETY: only the one `Access` with this id offers here, and it is borrowed uniquely.
-        unsafe { self.engines.of(self.id).during(engine, audience, call) }
+        unsafe { self.engines.of(self.id).during(engine, call) }
     }
 
     /// See [`Reader::get`].
@@ -190,17 +200,23 @@ impl Access {
     /// The engine of a core, if it is offered.
     #[inline]
     pub fn borrow(&mut self, core: ShardId, now: Timestamp) -> Option<Borrowed<'_>> {
-        let mut loan = self.engines.of(core).borrow(Audience::All)?;
-        loan.count_uses(now);
-        Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
+        let mut borrowed = self.begin_loan(core)?;
+        borrowed.engine().count_uses(now);
+        Some(borrowed)
     }
 
     /// As `borrow`, for one plain request on this key.
     #[inline]
     pub fn borrow_for(&mut self, core: ShardId, key: &Key<'_>, now: Timestamp) -> Option<Borrowed<'_>> {
-        let mut loan = self.engines.of(core).borrow(Audience::All)?;
-        loan.count_uses_before(key, now);
-        Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
+        let mut borrowed = self.begin_loan(core)?;
+        borrowed.engine().count_uses_before(key, now);
+        Some(borrowed)
+    }
+
+    #[inline(always)]
+    fn begin_loan(&mut self, core: ShardId) -> Option<Borrowed<'_>> {
+        let (outbox, mut visit) = (self.outbox.as_ref()?, self.engines.begin(core)?);
+        visit.engine().may_be_borrowed().then(|| Borrowed { visit, core, outbox, to_wake: &mut self.to_wake })
     }
 
     /// Asks the cache for the index line of a key of another core. `None` if that core is not read directly.
@@ -251,15 +267,31 @@ impl ForeignPrefetch {
 impl Borrowed<'_> {
     #[inline]
     pub fn engine(&mut self) -> &mut Engine {
-        &mut self.loan
+        self.visit.engine()
+    }
+
+    /// Sends the engine's news before the loan ends, so that the events of a key keep their order, and precede the writer's reply.
+    #[cold]
+    fn tell_news(&mut self) {
+        let Outbox { shared, channels, together } = self.outbox;
+        for control in take_news(self.visit.engine(), |_| true) {
+            let is_for_waiters = matches!(control, OwnedControl::Together(_));
+            let request =
+                ControlRequest { core: self.core, ticket: Ticket::NOBODY, control, framing: Head::Text(Default::default()) };
+            // The queues close only when the node ends.
+            if is_for_waiters { _ = together.send(request) } else { shared.services.channels.send(channels, request) }
+        }
     }
 }
 
 impl Drop for Borrowed<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.loan.publish_writes();
-        if self.loan.wants_tick() || self.loan.has_news() {
+        self.engine().publish_writes();
+        if self.engine().has_news() {
+            self.tell_news();
+        }
+        if self.visit.leave_work() {
             self.to_wake.insert(self.core.0.into());
         }
     }

@@ -25,10 +25,11 @@ pub mod record;
 mod signals;
 mod visits;
 
-pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Probe, ReadsForPeers};
+pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Outbox, Probe, ReadsForPeers};
 use self::catch_up::CatchUp;
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;
+pub(super) use self::visits::take_news;
 pub(crate) use self::visits::{Offers, Visit};
 use crate::buffer::Buffer;
 use crate::command::Command;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A borrower never waits: where its one attempt fails, it sends a message. The owner waits only if it comes back during a loan, which
-//! lasts for one command. `RESERVED` is as `OFFERED`, for a smaller [`Audience`].
+//! lasts for one command.
 //!
 //! Lives here: these states. Not here: what is offered, and when (`access`).
 //! Unsafe lives here: a borrower reaches the value through a pointer; the state keeps it apart from the owner and from other borrowers.
@@ -33,21 +33,10 @@ pub(super) struct Offer<T: Send> {
     recaller: Mutex<Option<thread::Thread>>,
 }
 
-/// The borrowers for whom a value is offered.
-#[derive(Clone, Copy, PartialEq, Eq)]
-#[repr(u32)]
-pub(super) enum Audience {
-    All = OFFERED,
-    /// Only the transaction thread, which tells the owner of the work that it leaves.
-    Thread = RESERVED,
-}
-
 /// The use of an offered value, until this is dropped.
 pub(crate) struct Loan<'a, T: Send> {
     offer: &'a Offer<T>,
     value: NonNull<T>,
-    /// Of the offer once the loan has ended.
-    pub(super) audience: Audience,
     unique: PhantomData<&'a mut T>,
 }
 
@@ -66,28 +55,27 @@ impl<T: Send> Offer<T> {
     /// # Safety
     /// - No other call of this function on the same offer runs meanwhile.
     #[inline]
-    pub unsafe fn during<R>(&self, value: &mut T, audience: Audience, work: impl FnOnce() -> R) -> R {
+    pub unsafe fn during<R>(&self, value: &mut T, work: impl FnOnce() -> R) -> R {
         self.value.store(value, Ordering::Relaxed);
-        self.state.store(audience as u32, Ordering::Release);
+        self.state.store(OFFERED, Ordering::Release);
         let _recall = Recall(self);
         work()
     }
 
-    /// Takes the value, if it is offered for just this audience and nobody else has it.
+    /// Takes the value, if it is offered and nobody else has it.
     #[inline]
-    pub fn borrow(&self, audience: Audience) -> Option<Loan<'_, T>> {
+    pub fn borrow(&self) -> Option<Loan<'_, T>> {
         // A failing exchange would take the line from the owner.
-        if self.state.load(Ordering::Relaxed) != audience as u32 {
+        if self.state.load(Ordering::Relaxed) != OFFERED {
             return None;
         }
-        self.state.compare_exchange(audience as u32, BORROWED, Ordering::Acquire, Ordering::Relaxed).ok()?;
-        Some(Loan { offer: self, value: NonNull::new(self.value.load(Ordering::Relaxed))?, audience, unique: PhantomData })
+        self.state.compare_exchange(OFFERED, BORROWED, Ordering::Acquire, Ordering::Relaxed).ok()?;
+        Some(Loan { offer: self, value: NonNull::new(self.value.load(Ordering::Relaxed))?, unique: PhantomData })
     }
 
     #[inline]
     fn take_back(&self) -> bool {
-        let take_from = |state| self.state.compare_exchange(state, KEPT, Ordering::Acquire, Ordering::Relaxed);
-        take_from(OFFERED).or_else(|state| if state == RESERVED { take_from(RESERVED) } else { Err(state) }).is_ok()
+        self.state.compare_exchange(OFFERED, KEPT, Ordering::Acquire, Ordering::Relaxed).is_ok()
     }
 
     /// Waits for the end of the running loan; no other one begins.
@@ -148,7 +136,7 @@ impl<T: Send> DerefMut for Loan<'_, T> {
 impl<T: Send> Drop for Loan<'_, T> {
     #[inline]
     fn drop(&mut self) {
-        if self.offer.state.compare_exchange(BORROWED, self.audience as u32, Ordering::Release, Ordering::Acquire).is_err() {
+        if self.offer.state.compare_exchange(BORROWED, OFFERED, Ordering::Release, Ordering::Acquire).is_err() {
             self.offer.return_to_owner();
         }
     }
@@ -158,7 +146,6 @@ const KEPT: u32 = 0;
 const OFFERED: u32 = 1;
 const BORROWED: u32 = 2;
 const RECALLED: u32 = 3;
-const RESERVED: u32 = 4;
 /// Some microseconds: longer than a command with a short value.
 const SPINS_MAX: u32 = if cfg!(any(miri, all(loom, test))) { 1 } else { 128 };
 
@@ -171,29 +158,16 @@ mod tests {
     #[test]
     fn a_value_is_borrowed_only_while_it_is_offered_and_by_one_at_a_time() {
         let (offer, mut value) = (Offer::default(), 0);
-        assert!(offer.borrow(Audience::All).is_none());
+        assert!(offer.borrow().is_none());
         let borrow_twice = || {
-            let mut loan = offer.borrow(Audience::All).unwrap();
-            assert!(offer.borrow(Audience::All).is_none());
+            let mut loan = offer.borrow().unwrap();
+            assert!(offer.borrow().is_none());
             *loan += 1;
         };
         // SAFETY: the only call.
-        unsafe { offer.during(&mut value, Audience::All, borrow_twice) };
-        assert!(offer.borrow(Audience::All).is_none());
+        unsafe { offer.during(&mut value, borrow_twice) };
+        assert!(offer.borrow().is_none());
         assert_eq!(value, 1);
-    }
-
-    #[test]
-    fn a_reserved_value_goes_to_the_thread_alone_which_may_offer_it_to_all() {
-        let (offer, mut value) = (Offer::default(), 0);
-        let borrow = || {
-            assert!(offer.borrow(Audience::All).is_none());
-            offer.borrow(Audience::Thread).unwrap().audience = Audience::All;
-            offer.borrow(Audience::All).unwrap().audience = Audience::Thread;
-        };
-        // SAFETY: the only call.
-        unsafe { offer.during(&mut value, Audience::Thread, borrow) };
-        assert!(offer.borrow(Audience::Thread).is_none());
     }
 
     #[test]
@@ -203,7 +177,7 @@ mod tests {
         let borrow = || {
             let mut count = 0;
             while !is_over.load(Ordering::Relaxed) {
-                if let Some(mut loan) = offer.borrow(Audience::All) {
+                if let Some(mut loan) = offer.borrow() {
                     // The owner comes back meanwhile.
                     thread::yield_now();
                     loan.push(count);
@@ -218,7 +192,7 @@ mod tests {
             for round in 0..rounds {
                 writes.push(round);
                 // SAFETY: only this thread offers.
-                unsafe { offer.during(&mut writes, Audience::All, thread::yield_now) };
+                unsafe { offer.during(&mut writes, thread::yield_now) };
             }
             is_over.store(true, Ordering::Relaxed);
             borrowers.map(|borrower| borrower.join().unwrap()).iter().sum()
@@ -244,11 +218,8 @@ mod models {
         })
     }
 
-    /// Each borrower changes the audience.
     fn borrow(offer: &Offer<UnsafeCell<u32>>) -> Option<u32> {
-        let mut loan = offer.borrow(Audience::All).or_else(|| offer.borrow(Audience::Thread))?;
-        loan.audience = if loan.audience == Audience::All { Audience::Thread } else { Audience::All };
-        Some(add_one(&loan))
+        offer.borrow().map(|loan| add_one(&loan))
     }
 
     #[test]
@@ -258,7 +229,7 @@ mod models {
             let borrowers = [offer.clone(), offer.clone()].map(|offer| thread::spawn(move || borrow(&offer)));
             add_one(&count);
             // SAFETY: only this thread offers.
-            unsafe { offer.during(&mut count, Audience::All, || ()) };
+            unsafe { offer.during(&mut count, || ()) };
             let total = add_one(&count);
             let loans = borrowers.into_iter().filter_map(|borrower| borrower.join().unwrap()).count();
             assert_eq!(total as usize, 2 + loans);

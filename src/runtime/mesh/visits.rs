@@ -1,15 +1,22 @@
-//! The transaction thread at the engine of a core that is in the kernel.
+//! Another thread at the engine of a core that is in the kernel: a core that borrows it, or the transaction thread.
 //!
-//! A message to a sleeping core and its answer cost two wake-ups, and a command on several cores needs two such rounds at least. Unlike a
-//! core that borrows, the thread may leave records for the log and news for listeners: it wakes the owner for those.
+//! A message to a sleeping core and its answer cost two wake-ups. A visitor may leave work behind, such as records for the log. It
+//! wakes the owner only if that work cannot wait for the owner's next tick.
 //!
-//! Lives here: one visit, and the end of it. Not here: the states of an offer (`offer`), when the thread may come (`node::redis::txn::engines`).
+//! Lives here: one visit, and the news that it may cause. Not here: the states of an offer (`offer`), when a core or the thread may
+//! come (`access`, `node::redis::txn::engines`).
 
 use std::sync::Arc;
 
-use super::offer::{Audience, Loan, Offer};
+use arrayvec::ArrayVec;
+
+use super::offer::{Loan, Offer};
+use crate::call::Event;
 use crate::engine::Engine;
+use crate::engine::direct::LoanStart;
 use crate::routing::ShardId;
+use crate::runtime::shared::requests::{ChannelRequest, OwnedControl, OwnedTogether};
+use crate::runtime::shared::sequencer_faults::OrderFault;
 use crate::sync::Padded;
 use crate::time::Timestamp;
 
@@ -17,10 +24,10 @@ use crate::time::Timestamp;
 #[derive(Clone)]
 pub(crate) struct Offers(Arc<[Padded<Offer<Engine>>]>);
 
-/// A core's engine, until `end`.
+/// A core's engine, until this is dropped.
 pub(crate) struct Visit<'a> {
     loan: Loan<'a, Engine>,
-    journal_position: u64,
+    start: LoanStart,
 }
 
 impl Offers {
@@ -35,9 +42,16 @@ impl Offers {
 
     /// The engine of a core, if it is offered and has no news that its owner must tell first.
     pub fn visit(&self, core: ShardId, now: Timestamp) -> Option<Visit<'_>> {
-        let mut loan = self.of(core).borrow(Audience::All).or_else(|| self.of(core).borrow(Audience::Thread))?;
-        loan.count_uses(now);
-        (!loan.has_news()).then(|| Visit { journal_position: loan.journal_position(), loan })
+        let mut visit = self.begin(core)?;
+        visit.loan.count_uses(now);
+        (!visit.loan.has_news()).then_some(visit)
+    }
+
+    /// The engine of a core, if it is offered.
+    #[inline]
+    pub(super) fn begin(&self, core: ShardId) -> Option<Visit<'_>> {
+        let loan = (!OrderFault::FailingBorrows.strikes()).then(|| self.of(core).borrow())??;
+        Some(Visit { start: loan.begin_loan(), loan })
     }
 }
 
@@ -48,16 +62,30 @@ impl std::fmt::Debug for Offers {
 }
 
 impl Visit<'_> {
+    #[inline]
     pub fn engine(&mut self) -> &mut Engine {
         &mut self.loan
     }
 
-    /// Gives the engine back. Returns whether its owner must take a turn.
+    /// Gives the engine back, which may have locked or unlocked keys. Returns whether its owner must take a turn.
     #[must_use]
-    pub fn end(self) -> bool {
-        let Self { mut loan, journal_position } = self;
-        loan.publish(None);
-        loan.audience = if loan.may_be_borrowed() { Audience::All } else { Audience::Thread };
-        loan.has_news() || loan.wants_tick() || loan.journal_position() != journal_position
+    pub fn end(mut self) -> bool {
+        self.loan.publish(None);
+        self.leave_work()
     }
+
+    /// Leaves the rest to the owner. Returns whether it must take a turn.
+    #[inline]
+    pub(super) fn leave_work(&mut self) -> bool {
+        self.loan.end_loan(self.start)
+    }
+}
+
+/// Takes an engine's news, as requests to the threads that tell clients. See `Engine::take_events_told` for `tells_of`.
+pub(in crate::runtime) fn take_news(engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) -> ArrayVec<OwnedControl, 4> {
+    let events = engine.take_events_told(tells_of).map(|events| ChannelRequest::Events { events });
+    let changes = engine.take_changes().map(|changes| ChannelRequest::Changes { changes });
+    let lost_reads = engine.take_lost_reads().then_some(ChannelRequest::Flushed);
+    let arrived = engine.take_arrived().map(|hashes| OwnedControl::Together(OwnedTogether::Arrived { hashes }));
+    [events, changes, lost_reads].into_iter().flatten().map(OwnedControl::Channels).chain(arrived).collect()
 }

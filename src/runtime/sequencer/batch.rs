@@ -192,6 +192,13 @@ impl Batch {
         self.details(entry).map(|details| &details.verb)
     }
 
+    /// The database id of a request, if it is a write of a transaction.
+    #[inline]
+    pub(super) fn admitted_database(&self, entry: &Entry) -> Option<u8> {
+        let database = || if let Some(Verb::Call(call)) = self.verb(entry) { call.database } else { 0 };
+        (entry.role != Role::Alone && entry.writes).then(database)
+    }
+
     #[inline]
     pub fn entries(&self) -> &[Entry] {
         &self.entries

@@ -10,14 +10,18 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
 use super::{Batch, Entry, Role, Use};
-use crate::command::{Call, Command, Reply, Verb};
-use crate::engine::{Gate, Prefetch};
+use crate::buffer::Buffer;
+use crate::command::{Command, Reply};
+use crate::engine::{Engine, Gate, Prefetch};
+use crate::metrics::Counters;
+use crate::protocol::fast_path;
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::connection::fast_execute;
 use crate::runtime::context::Context;
 use crate::runtime::core::Core;
 use crate::runtime::core::cross_core::Served;
-use crate::time::Monotonic;
+use crate::runtime::mesh::record::Request;
+use crate::time::{Monotonic, Timestamp};
 use crate::{limits, protocol};
 
 impl Core {
@@ -69,7 +73,7 @@ impl Core {
     /// As `run_batches`, ahead of blocked clients: the thread that would serve them is waiting for this. A global lock is that
     /// thread's own, so it counts as the end.
     pub(crate) fn run_batches_now(&mut self) -> bool {
-        while !self.run_batches() && !self.context.mesh.sequencer.is_locked {
+        while !self.run_batches() && self.context.mesh.sequencer.locked_since.is_none() {
             let Context { mesh, shard, .. } = &mut self.context;
             let first =
                 mesh.sequencer.running.front().and_then(|batch| Some(batch.request(batch.entries().get(batch.done_count)?)));
@@ -139,7 +143,9 @@ impl Core {
                 engine.prefetch_items(&mut prefetch);
             }
             let mut starved_since = if entry.is_overdue { Some(Monotonic::LONG_AGO) } else { batch.starved_since };
+            let admitted = batch.admitted_database(entry).map(|database| self.context.shard.engine.begin_admitted(database));
             let (ticket, served) = (entry.ticket, self.run_entry(batch, entry, &mut starved_since));
+            admitted.into_iter().for_each(|admitted| self.context.shard.engine.end_admitted(admitted));
             match served {
                 Served::Busy => {
                     // A key is locked only for a moment, and its blocked clients rely on the order of the batches.
@@ -200,25 +206,20 @@ impl Core {
         let mut borrowed = (!shard.observer.is_on()).then(|| mesh.access.borrow(target, now))??;
         let mut batch = sequencer.take_only(target, shard.id)?;
         let is_short = batch.entries().len() <= BORROWED_COUNT_MAX;
-        while let Some(entry) = batch.entries().get(batch.done_count).filter(|entry| is_short && is_quick(batch.verb(entry))) {
-            let (engine, counters, request) = (borrowed.engine(), &mut shard.counters, batch.request(entry));
-            let (command, mut has_failed) = (&request.command, false);
+        while let Some(entry) = batch.entries().get(batch.done_count).filter(|_| is_short) {
+            let (engine, request) = (borrowed.engine(), batch.request(entry));
+            let command = &request.command;
             // Only the owner can read the values of a whole transaction first, or defer a get.
-            if engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)) {
+            if !engine.is_brief(command)
+                || (engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)))
+            {
                 break;
             }
             scratch.clear();
-            let plain = batch.plain_request(entry);
-            if plain.is_none_or(|plain| fast_execute::execute_on(engine, &plain, &command.key, now, counters, scratch).is_err())
-            {
-                let reply = engine.execute(command, now);
-                if let Reply::Busy = reply {
-                    break;
-                }
-                has_failed = reply.is_error();
-                counters.record(&command.verb, &reply);
-                protocol::encode(&request.framing, command.key.bytes, &reply, scratch);
-            }
+            let admitted = batch.admitted_database(entry).map(|database| engine.begin_admitted(database));
+            let has_failed = execute_on(engine, batch.plain_request(entry), &request, now, &mut shard.counters, scratch);
+            admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
+            let Some(has_failed) = has_failed else { break };
             commands.count(Context::number_in(options, &command.verb, &request.framing.head), has_failed);
             batch.push_reply(entry.ticket, scratch, false);
             batch.done_count += 1;
@@ -252,9 +253,26 @@ impl Core {
     }
 }
 
-/// Whether a request may run on a borrowed engine, whose owner may be waiting for it.
-fn is_quick(verb: Option<&Verb>) -> bool {
-    !matches!(verb, Some(Verb::Call(call)) if call.is_unusual() || call.is_heavy || call.number == Call::EXEC)
+/// Executes a request on a borrowed engine, and writes its reply. Returns whether that is an error; `None` if the request is `Busy`.
+#[inline(always)]
+fn execute_on(
+    engine: &mut Engine,
+    plain: Option<fast_path::Request<'_>>,
+    Request { command, framing, .. }: &Request<'_>,
+    now: Timestamp,
+    counters: &mut Counters,
+    output: &mut Buffer,
+) -> Option<bool> {
+    if plain.is_some_and(|plain| fast_execute::execute_on(engine, &plain, &command.key, now, counters, output).is_ok()) {
+        return Some(false);
+    }
+    let reply = engine.execute(command, now);
+    if let Reply::Busy = reply {
+        return None;
+    }
+    counters.record(&command.verb, &reply);
+    protocol::encode(framing, command.key.bytes, &reply, output);
+    Some(reply.is_error())
 }
 
 /// The longest batch that runs on a borrowed engine: about ten microseconds. A longer one is worth a wake-up.

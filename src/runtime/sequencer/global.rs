@@ -5,7 +5,8 @@
 //!   queue of core 1: | lock | INCR c |               those behind it wait, and so does any other request of a Redis client
 //! ```
 //!
-//! The cores go on with their turns: they answer the control plane, and the clients of other protocols.
+//! The cores go on with their turns: they answer the control plane, and the clients of other protocols. Their logs get all changes under the
+//! lock as one turn, so that a crash keeps all of them or none.
 //!
 //! Lives here: the lock's place in the queues. Not here: which commands take it (`node::redis::txn`).
 //! After Dragonfly's global transactions.
@@ -15,9 +16,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
 use super::{Batch, Sequencer};
+use crate::limits;
 use crate::routing::ShardId;
 use crate::runtime::core::Core;
 use crate::runtime::shared::Shared;
+use crate::time::Monotonic;
 
 /// Keeps the requests of Redis clients from a core's items, from the time that the core has reached it until it is dropped.
 pub(crate) struct GlobalLock {
@@ -42,11 +45,17 @@ impl Drop for GlobalLock {
 }
 
 impl Core {
+    /// Logs the turn's changes like `log_turn`, unless a global lock is held. A long lock does not keep other protocols from the disk.
+    pub(in crate::runtime) fn log_turn_outside_lock(&mut self) -> bool {
+        let is_within = |since: Monotonic| self.context.at < since + limits::LOG_BEHIND_MS_MAX;
+        !self.context.mesh.sequencer.locked_since.is_some_and(is_within) && self.log_turn()
+    }
+
     /// Stops at a lock, or passes it. Returns whether it is still held.
     #[cold]
     pub(super) fn stops_at(&mut self, is_held: &AtomicBool) -> bool {
-        let is_locked = is_held.load(Acquire);
-        self.context.mesh.sequencer.is_locked = is_locked;
+        let (is_locked, since) = (is_held.load(Acquire), &mut self.context.mesh.sequencer.locked_since);
+        *since = is_locked.then(|| since.unwrap_or(self.context.at));
         // Another core may have found no batch pending just before the lock came, and be about to read or borrow.
         self.context.shard.engine.close_gate();
         is_locked

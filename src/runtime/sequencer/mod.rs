@@ -36,6 +36,7 @@ use self::stalled::Stalled;
 use super::core::Core;
 use super::core::disk::epochs::Epochs;
 use super::shared::CoreState;
+use crate::engine::Engine;
 use crate::routing::ShardId;
 use crate::sync::lock;
 use crate::time::Monotonic;
@@ -73,6 +74,8 @@ struct Signals {
     has_returns: AtomicBool,
     /// Its writes wait for the disk.
     is_behind: AtomicBool,
+    /// Its writes wait for the disk, or are refused because of it.
+    is_hindered: AtomicBool,
 }
 
 #[derive(Default)]
@@ -88,8 +91,8 @@ pub(crate) struct Endpoint {
     shared: Arc<Sequencer>,
     /// A Redis client has sent this core something since the last epoch.
     pub(super) has_redis_clients: bool,
-    /// The first of `running` is a global lock.
-    pub(super) is_locked: bool,
+    /// Since when the first of `running` is a global lock.
+    pub(super) locked_since: Option<Monotonic>,
     /// Connections that may have requests to submit.
     staged: Vec<u32>,
     /// The parts of the submission that is being made.
@@ -213,7 +216,7 @@ impl Endpoint {
             id,
             shared,
             has_redis_clients: false,
-            is_locked: false,
+            locked_since: None,
             staged,
             outgoing,
             running,
@@ -264,12 +267,20 @@ impl Endpoint {
         !self.staged.is_empty()
     }
 
-    /// Tells the other cores whether writes wait for this core's disk.
-    pub(super) fn set_behind(&self, is_behind: bool) {
-        let signal = &self.shared.signals(self.id).is_behind;
-        if signal.load(Relaxed) != is_behind {
-            signal.store(is_behind, Relaxed);
+    /// Tells the other cores whether this core's disk takes writes.
+    pub(super) fn publish_gate(&self, engine: &Engine) {
+        let Signals { is_behind, is_hindered, .. } = self.shared.signals(self.id);
+        for (signal, value) in [(is_behind, engine.waits_for_disk()), (is_hindered, engine.may_write().is_err())] {
+            if signal.load(Relaxed) != value {
+                signal.store(value, Relaxed);
+            }
         }
+    }
+
+    /// Whether the disk of a core took writes at the end of its last turn.
+    #[inline]
+    pub(super) fn takes_writes(&self, core: ShardId) -> bool {
+        !self.shared.signals(core).is_hindered.load(Relaxed)
     }
 
     #[inline]

@@ -99,16 +99,19 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
     }
     if !hop(batch, ready, context) {
         let endpoint = &mut context.mesh.sequencer;
-        let is_overdue = must_wait(batch, ready, claims, &endpoint.shared);
-        // A transaction waits on, because only a part of it would fail.
+        let is_claimed = has_claimed_key(batch, ready, claims);
+        let is_overdue = is_claimed || waits_for_disk(ready, &endpoint.shared);
+        // A transaction waits on for its keys, because only a part of it would fail.
         let mut waits_on = || {
             context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX
-                || ready.iter().any(|entry| entry.role != Role::Alone)
+                || (is_claimed && ready.iter().any(|entry| entry.role != Role::Alone))
         };
         if is_overdue && waits_on() {
             return false;
         }
-        ready.iter().for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, is_overdue));
+        ready
+            .iter()
+            .for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, is_overdue && entry.role == Role::Alone));
     }
     let endpoint = &mut context.mesh.sequencer;
     let kept = (!rest.is_empty()).then(|| {
@@ -122,8 +125,8 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
 
 /// Whether a crash could keep one of these writes without an earlier one of their connection, unless the logs have epochs.
 fn spans_cores(ready: &[Entry], has_unsynced: bool) -> bool {
-    let mut cores = ready.iter().filter(|entry| entry.writes).map(|entry| entry.core);
-    cores.next().is_some_and(|first| has_unsynced || cores.any(|core| core != first))
+    let mut writes = ready.iter().filter(|entry| entry.writes);
+    writes.next().is_some_and(|first| has_unsynced || writes.any(|entry| entry.core != first.core || entry.role != Role::Alone))
 }
 
 /// Sends a single request for another core through the mesh. False if it is none, or finds no room.
@@ -142,11 +145,16 @@ fn hop(batch: &Batch, ready: &[Entry], context: &mut Context) -> bool {
 }
 
 /// Whether a request would be `Busy` at its core, and so hold up all Redis clients there. One with several keys may name any.
-fn must_wait(batch: &Batch, entries: &[Entry], claims: &Claims, sequencer: &Sequencer) -> bool {
-    entries.iter().any(|entry| {
-        (!claims.hashes.is_empty() && (batch.verb(entry).is_some_and(is_wide) || claims.hashes.contains(&entry.hash)))
-            || (sequencer.signals(entry.core).is_behind.load(Relaxed) && entry.writes)
-    })
+fn has_claimed_key(batch: &Batch, entries: &[Entry], claims: &Claims) -> bool {
+    !claims.hashes.is_empty()
+        && entries.iter().any(|entry| batch.verb(entry).is_some_and(is_wide) || claims.hashes.contains(&entry.hash))
+}
+
+/// Whether the disk of a write is behind. A transaction was admitted before that.
+fn waits_for_disk(entries: &[Entry], sequencer: &Sequencer) -> bool {
+    entries
+        .iter()
+        .any(|entry| entry.writes && entry.role == Role::Alone && sequencer.signals(entry.core).is_behind.load(Relaxed))
 }
 
 /// The part of this submission for the core of a request.

@@ -6,6 +6,10 @@
 
 use std::path::Path;
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::call::Random;
 
 #[derive(Clone, Copy)]
 pub(crate) enum OrderFault {
@@ -17,17 +21,26 @@ pub(crate) enum OrderFault {
     NoEpochs,
     /// Commands about all keys reach the cores one by one.
     NoGlobalLock,
+    /// Half of all attempts to borrow an engine fail, as on busy CPUs. No reply may change by that.
+    FailingBorrows,
 }
 
 impl OrderFault {
     /// Whether this fault is injected. Always false in a build without `planted_faults`.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
-        static SWITCHES: LazyLock<[bool; 4]> = LazyLock::new(|| {
+        static SWITCHES: LazyLock<[bool; 5]> = LazyLock::new(|| {
             let folder = std::env::var_os("PBCACHE_DISK_SWITCHES");
-            ["unordered", "blind_watch", "no_epochs", "no_global_lock"]
+            ["unordered", "blind_watch", "no_epochs", "no_global_lock", "failing_borrows"]
                 .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
         });
         cfg!(feature = "planted_faults") && SWITCHES[self as usize]
+    }
+
+    /// Whether this fault is injected, and strikes now: it does at random, half of the time.
+    #[inline(always)]
+    pub fn strikes(self) -> bool {
+        static DRAWS_COUNT: AtomicU64 = AtomicU64::new(0);
+        self.is_planted() && Random(DRAWS_COUNT.fetch_add(1, Relaxed)).below(2) == 0
     }
 }

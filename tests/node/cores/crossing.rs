@@ -19,12 +19,12 @@ use crate::disk::folder::Site;
 const CORES: usize = 8;
 const KEYS: u64 = 16;
 
-fn start(options: &[&str]) -> Node {
+pub(super) fn start(options: &[&str]) -> Node {
     Node::start(&[&["--cores", "8"], options].concat())
 }
 
 /// The sum of a figure of `stats shards`.
-fn total(client: &mut Client, name: &str) -> u64 {
+pub(super) fn total(client: &mut Client, name: &str) -> u64 {
     (0..CORES).map(|core| client.stat("shards", &format!("{core}:{name}")).parse::<u64>().unwrap()).sum()
 }
 
@@ -122,13 +122,13 @@ fn histories_are_linearizable_under_eviction_and_flushes() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_with_a_log_reads_directly_and_lends_no_engine() {
-    for durability in ["everysec", "always"] {
+fn a_node_with_a_log_reads_directly_and_lends_engines_unless_replies_wait_for_the_disk() {
+    for (durability, borrows) in [("everysec", true), ("always", false)] {
         let folder = Site::new();
         let server = start(&["--durability", durability, "--data_dir", folder.data.to_str().unwrap()]);
         check_histories(&server, false);
         let mut client = server.connect();
-        assert!(total(&mut client, "read_directly") > 0 && total(&mut client, "borrowed") == 0, "{durability}");
+        assert!(total(&mut client, "read_directly") > 0 && (total(&mut client, "borrowed") > 0) == borrows, "{durability}");
     }
 }
 

@@ -2,4 +2,5 @@
 
 mod balance;
 mod crossing;
+mod one_path;
 mod steering;

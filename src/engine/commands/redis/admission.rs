@@ -9,7 +9,7 @@
 //! bounded: a transaction that writes far more than its arguments suggest (`COPY`, `SETRANGE`) gets an error for each growing
 //! command beyond the bound.
 //!
-//! Lives here: transactions of one core, and the bounds of values and replies. Not here: the admission check and the bound
+//! Lives here: transactions of one core, the parts of split ones, and the bounds of values and replies. Not here: the admission check and the bound
 //! (`eviction::reclaim`), transactions on several cores (`node::redis::txn`).
 
 use super::Here;
@@ -20,10 +20,17 @@ use crate::call::scripts::Step;
 use crate::call::words::with_words;
 use crate::call::{Answer, Done, Event, Fault, Kind, Large, Protocol};
 use crate::command::{Call, Value};
-use crate::engine::{Confinement, Engine};
+use crate::engine::{Confinement, Engine, Gate};
 use crate::key::{Key, KeyBuffer};
 use crate::limits;
 use crate::time::Timestamp;
+
+/// A running write of an admitted transaction.
+#[must_use]
+pub(crate) struct Admitted {
+    /// The state of the disk that the write has ignored.
+    gate: Gate,
+}
 
 /// A stored structure, and the limit of its type.
 struct Bounded<'a> {
@@ -96,10 +103,35 @@ impl Engine {
         }
     }
 
-    /// Whether every write succeeds at once: no full database or disk can refuse it, no job can delay it, and no client listens
-    /// to its events.
-    pub(crate) fn takes_any_write(&self) -> bool {
-        !(self.may_refuse || self.has_journal() || self.has_jobs_apart || self.listeners.wants_events())
+    /// Whether a transaction may be split among the cores: no job can delay a part, and no client listens to its events.
+    pub(crate) fn takes_parts(&self) -> bool {
+        !(self.has_jobs_apart || self.listeners.wants_events())
+    }
+
+    /// Whether the node's memory admits the writes of a short transaction to the database with this id, on all cores.
+    pub(crate) fn has_room_for_parts(&self, database: u8) -> bool {
+        self.evicts_for(database) || !self.bounds(database).is_tight
+    }
+
+    /// Lets a write of an admitted transaction pass the limits of memory and disk, until `end_admitted`.
+    #[inline]
+    pub(crate) fn begin_admitted(&mut self, database: u8) -> Admitted {
+        if self.may_overdraw(database) {
+            self.begin_overdraft();
+        }
+        let gate = self.gate();
+        if gate != Gate::Open {
+            self.set_gate(Gate::Open);
+        }
+        Admitted { gate }
+    }
+
+    #[inline]
+    pub(crate) fn end_admitted(&mut self, Admitted { gate }: Admitted) {
+        self.end_overdraft();
+        if gate != Gate::Open {
+            self.set_gate(gate);
+        }
     }
 
     /// Executes the commands of a transaction, or none of them.

@@ -70,7 +70,7 @@ impl AllEngines<'_> {
 impl Engine {
     /// Whether no command could have to wait here, and no listener needs the order of its events and those of other engines.
     pub(crate) fn takes_whole_script(&self, database: u8) -> bool {
-        self.may_be_visited()
+        self.may_be_offered()
             && self.takes_steps(database)
             && self.lent.is_empty()
             && self.flash.is_none()

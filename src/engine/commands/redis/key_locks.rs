@@ -50,6 +50,17 @@ impl Lent {
         self.claims.is_empty()
     }
 
+    /// Whether this key is locked.
+    #[inline(always)]
+    pub fn has(&self, key: &Key<'_>) -> bool {
+        !self.is_empty() && self.has_claim(key)
+    }
+
+    #[cold]
+    fn has_claim(&self, key: &Key<'_>) -> bool {
+        self.claims.contains_key(&key.whole_hash())
+    }
+
     /// Whether a command has locked a key of the database with this id.
     pub fn has_loans_in(&self, place: u8) -> bool {
         self.loans_counts.get(&place).is_some_and(|count| *count > 0)

@@ -284,15 +284,16 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
     client.paused
 }
 
-/// Whether a request is the `PING` of a client that receives invalidations, and must be retried after those of earlier writes.
+/// Whether a request is the `PING` of a client that receives invalidations or messages, and must be retried after those of earlier commands.
 #[inline]
-pub(super) fn awaits_invalidations(
+pub(super) fn awaits_earlier_pushes(
     client: &mut ClientState,
     requester: &Requester<'_>,
     head: &Head,
     context: &mut Context,
 ) -> bool {
-    gets_invalidations(requester)
+    // The messages of a ring have no order.
+    (gets_invalidations(requester) || (client.listening.is_some() && context.shard.cluster.is_none()))
         && matches!(head, Head::Resp(head) if head.is_ping())
         && awaits_messages(client, requester, context)
 }

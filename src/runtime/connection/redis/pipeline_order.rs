@@ -89,10 +89,17 @@ pub(in crate::runtime::connection) fn is_kept(context: &Context) -> bool {
 
 /// Whether a request for which `applies` holds must be staged instead of taking effect at once.
 #[inline(always)]
-pub(in crate::runtime::connection) fn must_stage(client: &ClientState, place: Place, head: &Head, context: &Context) -> bool {
+pub(in crate::runtime::connection) fn must_stage(
+    client: &ClientState,
+    place: Place,
+    head: &Head,
+    is_read: impl FnOnce() -> bool,
+    context: &Context,
+) -> bool {
+    let (sequencer, core) = (&context.mesh.sequencer, core_at(place, context));
     client.replies.awaited_keys_count() > 0
         || matches!(head, Head::Resp(head) if head.has_more() && begins_whole(*head, context))
-        || context.mesh.sequencer.is_pending(core_at(place, context))
+        || (sequencer.is_pending(core) && (sequencer.has_pending_writes(core) || !is_read()))
 }
 
 /// Whether this key of a multi-key command begins a run of keys that is submitted as one.

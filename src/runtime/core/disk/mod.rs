@@ -271,7 +271,7 @@ impl Core {
         let Context { shard: Shard { engine, .. }, mesh, .. } = &self.context;
         let marks = &mesh.own_state().board.watermarks;
         self.holding.is_on |= engine.holds_answers();
-        mesh.sequencer.set_behind(engine.waits_for_disk());
+        mesh.sequencer.publish_gate(engine);
         if marks.set_durable(engine.durable_position(), engine.has_disk_failed()) {
             mesh.shared.cores.iter().filter(|core| core.board.watermarks.notify()).for_each(|core| core.ring_doorbell());
         }

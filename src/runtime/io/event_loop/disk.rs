@@ -49,7 +49,7 @@ impl Drop for Transfers {
 impl Pump {
     /// Logs the turn's changes, and submits the resulting jobs. Returns whether there is more to do at once.
     pub(super) fn attend_disk(&mut self) -> bool {
-        let has_more = self.core.log_turn();
+        let has_more = self.core.log_turn_outside_lock();
         while let Some(mut job) = self.core.poll_job() {
             let (Some(uring), Some(entry)) = (self.driver.uring(), submission(&mut job)) else {
                 self.core.delegate(job);
@@ -68,7 +68,13 @@ impl Pump {
     pub(super) fn arm_disk_tick(&mut self) {
         if !std::mem::replace(&mut self.transfers.is_ticking, true) {
             self.driver.tick(Op::DiskTick, &TICK_TIME);
+            self.core.context.shard.engine.set_log_tick(true);
         }
+    }
+
+    pub(super) fn handle_disk_tick(&mut self) {
+        self.transfers.is_ticking = false;
+        self.core.context.shard.engine.set_log_tick(false);
     }
 
     pub(super) fn handle_disk(&mut self, mark: Mark, result: i32) {

@@ -363,7 +363,7 @@ impl Pump {
             Op::Connect => self.handle_connect(mark, result),
             Op::Disk => self.handle_disk(mark, result),
             Op::Flash => self.handle_flash(mark, result),
-            Op::DiskTick => self.transfers.is_ticking = false,
+            Op::DiskTick => self.handle_disk_tick(),
             Op::Tick => {
                 self.ticking = false;
                 self.idle_ticks += 1;

@@ -344,6 +344,16 @@ fn the_commands_have_one_order_with_a_log() {
 
 #[test]
 #[ignore = "slow"]
+fn the_commands_have_one_order_when_half_of_all_borrows_fail() {
+    for (seed, options) in (15..).zip(["--cores 8", "--cores 4 --durability everysec --disable_evictions"]) {
+        let site = Site::new();
+        site.switch("failing_borrows", true);
+        judge(&site.start(options).server, seed);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_crash_leaves_a_state_of_that_order() {
     for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec"] {
         let site = Site::new();

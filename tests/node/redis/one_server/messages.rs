@@ -130,3 +130,20 @@ fn a_key_that_is_created_has_the_event_new_ahead_of_its_others() {
         }
     }
 }
+
+/// Symptom: a subscriber's `PING` overtook the message of a transaction that was already answered. Cause: such a message is only
+/// queued by then. Cure: the `PING` waits for that queue.
+#[test]
+fn the_message_of_an_answered_transaction_precedes_a_later_pong() {
+    let server = start("--cores 4");
+    let [mut publisher, mut subscriber] = [(); 2].map(|()| connect(&server));
+    assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
+    // Each message is matched against these, so the pub/sub thread lags behind.
+    let mut patterns = connect(&server);
+    (0..300).for_each(|pattern| _ = patterns.ask(&format!("PSUBSCRIBE *other{pattern}*")));
+    for round in 0..200 {
+        assert!(publisher.ask(&format!("MULTI; SET key{round} 1; PUBLISH news {round}; EXEC")).ends_with("OK 1"));
+        assert_eq!(subscriber.ask("PING x"), format!("message news {round}"));
+        assert_eq!(subscriber.answer(), "pong x");
+    }
+}

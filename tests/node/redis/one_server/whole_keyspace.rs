@@ -10,6 +10,7 @@ use support::redis::Redis;
 use support::wait::until;
 
 use super::{connect, mset, start, start_with_shard_ports};
+use crate::disk::folder::Site;
 
 /// Symptom: `FLUSHALL` left a part of an `MSET`, and `DBSIZE` counted one. Cause: they reached the cores one by one. Cure: the global lock.
 #[test]
@@ -66,4 +67,37 @@ fn walks_over_more_keys_than_the_lock_allows_are_answered() {
     assert_eq!(client.ask(&format!("{}; SELECT 1; SET other 1; SELECT 0", mset(20_000, "v"))), "OK; OK; OK; OK");
     assert_eq!(client.ask("DBSIZE; KEYS k19999; MULTI; DEL k0; DBSIZE; EXEC"), "20000; k19999; OK; QUEUED; QUEUED; 1 19999");
     assert_eq!(client.ask("FLUSHDB; DBSIZE; SELECT 1; DBSIZE"), "OK; 0; OK; 1");
+}
+
+/// Symptom: a crash kept the flush of a transaction without its new keys. Cause: one core has no epochs, and logged each step of the
+/// transaction as a turn. Cure: all changes under the global lock are one turn.
+#[test]
+#[ignore = "slow"]
+fn a_crash_keeps_a_transaction_with_a_flush_whole() {
+    let (site, options) = (Site::new(), "--cores 1 --durability always");
+    // The steps between the flush and the keys leave time for a sync.
+    let transaction = format!("MULTI; FLUSHDB; {}{}; EXEC", "DBSIZE; ".repeat(200), mset(8, "v"));
+    for round in 0..12 {
+        let run = site.start(options);
+        let mut client = connect(&run.server);
+        assert_eq!(client.ask("DBSIZE"), if round == 0 { "0" } else { "8" }, "round {round}");
+        assert!(client.ask(&transaction).ends_with("0 OK"));
+        client.send(&[transaction.as_str(); 10].join("; "));
+        std::thread::sleep(Duration::from_millis(5 + 3 * round));
+        drop(run);
+    }
+}
+
+/// Symptom: commands about an empty database took as long as a walk over all others.
+#[test]
+fn a_scan_passes_over_the_cores_that_have_no_key_of_its_database() {
+    let server = start("--cores 4");
+    let mut client = connect(&server);
+    assert_eq!(client.ask(&format!("{}; SELECT 1", mset(100, "v"))), "OK; OK");
+    for batch in 0..100 {
+        let pairs: String = (0..1000).map(|key| format!(" {batch}:{key} v")).collect();
+        assert_eq!(client.ask(&format!("MSET{pairs}")), "OK");
+    }
+    assert_eq!(client.ask("SELECT 2; SCAN 0 COUNT 1").trim_end(), "OK; 0");
+    assert_eq!(client.ask("RANDOMKEY; SELECT 0; KEYS k99"), "nil; OK; k99");
 }

@@ -4,9 +4,9 @@
 //!   EXEC --> the length of the array, then a reply slot for each command --> each core executes its commands in a row
 //! ```
 //!
-//! The cores do not coordinate, so none may have a reason to reject its part, such as a log that can fail or memory without
-//! eviction. If one may, the transaction goes to the transaction thread (`node::redis::txn`). So does one with a watch, a script or
-//! a multi-key command.
+//! The cores do not coordinate, so the client's core admits the transaction for all of them: memory is not short, and their disks take
+//! writes. Each part then passes those limits. Otherwise the transaction goes to the transaction thread (`node::redis::txn`). So does
+//! one with a watch, a script or a multi-key command.
 //!
 //! Lives here: which transactions are split, and how. Not here: staging and executing the parts (`pipeline_order`, `sequencer`).
 
@@ -39,6 +39,18 @@ struct Part<'t> {
 struct PlainSet<'t> {
     request: fast_path::Request<'t>,
     key: Key<'t>,
+}
+
+/// The hashes of a command's key.
+struct Hashes {
+    routing_hash: u64,
+    key_hash: u64,
+}
+
+impl Hashes {
+    fn of(key: &Key<'_>) -> Self {
+        Self { routing_hash: key.hash, key_hash: key.whole_hash() }
+    }
 }
 
 type Parts<'t> = ArrayVec<Part<'t>, COMMANDS_MAX>;
@@ -90,24 +102,30 @@ fn stage_call(
     });
 }
 
-/// Whether no core would reject a command, and no client would see the commands one by one. A blocked move would see them: a core's
+/// Whether no core would delay a command, and no client would see the commands one by one. A blocked move would see them: a core's
 /// part stops at a key whose blocked clients are being served.
 fn may_split(context: &Context) -> bool {
     pipeline_order::is_kept(context)
         && context.mesh.shared.services.blocked_moves_count.load(Relaxed) == 0
-        && context.shard.engine.takes_any_write()
+        && context.shard.engine.takes_parts()
         && !context.protocol.numbers.ordered.is_on()
         && !context.mesh.shared.services.scripts.runs.has_busy()
         && !monitor::is_on()
 }
 
-/// Adds a part for each command. `None` unless each command has one key, and is a write or has a short reply.
+/// Adds a part for each command. `None` unless each command has one key, and is an admitted write or has a short reply.
 fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts<'t>) -> Option<()> {
-    let (mut bytes, mut repeats_key) = (0, false);
+    let (mut bytes, mut repeats_key, mut admitted_database) = (0, false, None);
     for (call, words) in transaction.calls() {
         bytes = Some(bytes + words.len()).filter(|bytes| *bytes <= limits::OUTPUT_TURN_BYTES_MAX)?;
         let set = plain_set(call, words, context);
-        let key_hash = set.as_ref().map(|set| set.key.whole_hash()).or_else(|| only_key_hash(call, words, context))?;
+        let Hashes { routing_hash, key_hash } =
+            set.as_ref().map(|set| Hashes::of(&set.key)).or_else(|| only_key(call, words, context))?;
+        if call.writes {
+            let is_known = admitted_database.replace(call.database) == Some(call.database);
+            let has_room = is_known || context.shard.engine.has_room_for_parts(call.database);
+            (has_room && context.mesh.sequencer.takes_writes(context.shard.routes.core_of(routing_hash))).then_some(())?;
+        }
         let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
         repeats_key |= role == Role::SameKey;
         parts.try_push(Part { key_hash, role, set }).ok()?;
@@ -124,13 +142,13 @@ fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<Plain
     Some(PlainSet { request, key: Key::from_client_inline(request.name) })
 }
 
-/// Returns the hash of a command's whole key, if the command may be a part of a split transaction.
-fn only_key_hash(call: Call, words: &[u8], context: &Context) -> Option<u64> {
+/// Returns the hashes of a command's key, if the command may be a part of a split transaction.
+fn only_key(call: Call, words: &[u8], context: &Context) -> Option<Hashes> {
     let (registry, mut keys_count, mut hash) = (context.protocol.registry, 0, None);
     let spec = registry.spec(call.number)?;
     let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
     let found = batch::each_key(registry, call, words, |database, name| {
-        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| key.whole_hash()));
+        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| Hashes::of(&key)));
     });
     hash.filter(|_| {
         is_short && !reach::may_reach(spec) && !registry.is_question(call.number) && found.is_ok() && keys_count == 1

@@ -1,0 +1,98 @@
+//! The path of a request depends on its own keys, and not on an option or a client that concerns others.
+//!
+//! Lives here: the counts that show the path. Not here: the order of requests on these paths (`redis::one_server`).
+
+use support::node::Node;
+use support::redis::Redis;
+use support::wait::until;
+
+use super::crossing::{start, total};
+use crate::disk::folder::Site;
+
+const KEYS_COUNT: usize = 100;
+
+fn connect(server: &Node) -> Redis {
+    Redis::connect(&server.address().to_string())
+}
+
+/// Sends a command for each `KEY`, until most of a round's crossings have borrowed an engine. A busy machine may take some rounds.
+fn expect_borrowing(server: &Node, client: &mut Redis, command: &str, reply: &str) {
+    let mut observer = server.connect();
+    let mut counts = || ["crossed", "borrowed"].map(|name| total(&mut observer, name));
+    println!("{command}");
+    until(|| {
+        let before = counts();
+        (0..KEYS_COUNT).for_each(|key| assert_eq!(client.ask(&command.replace("KEY", &key.to_string())), reply));
+        let after = counts();
+        2 * (after[1] - before[1]) > after[0] - before[0]
+    });
+}
+
+fn expect_usual_commands_to_borrow(server: &Node) {
+    let mut client = connect(server);
+    for database in 0..2 {
+        assert_eq!(client.ask(&format!("SELECT {database}")), "OK");
+        expect_borrowing(server, &mut client, "SET sKEY v", "OK");
+        expect_borrowing(server, &mut client, "SET sKEY v EX 600", "OK");
+        expect_borrowing(server, &mut client, "HMSET hKEY f v", "OK");
+        expect_borrowing(server, &mut client, "HGETALL hKEY", "f v");
+    }
+}
+
+/// Symptom: with a redis.conf, every write for another core woke that core. Cause: a log, a limit without eviction or an expiry ended
+/// borrowing. Cure: a borrower leaves their work to the owner's next tick.
+#[test]
+#[ignore = "slow"]
+fn engines_are_borrowed_with_a_log_and_without_eviction() {
+    for options in ["--durability everysec", "--disable_evictions", "--database 1=keep"] {
+        let site = Site::new();
+        expect_usual_commands_to_borrow(&site.start(&format!("--cores 8 {options}")).server);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn engines_are_borrowed_beside_clients_that_wait_track_and_listen() {
+    let server = start(&["--redis_config", "notify-keyspace-events=Eh"]);
+    let queues: String = (0..40).map(|queue| format!(" q{queue}")).collect();
+    let mut waiter = Redis::waiting(&server.address().to_string(), &format!("BLPOP{queues} 0"));
+    let [mut tracker, mut listener, mut writer] = [(); 3].map(|()| connect(&server));
+    assert_eq!(tracker.ask("CLIENT TRACKING ON; GET s1"), "OK; nil");
+    expect_usual_commands_to_borrow(&server);
+    assert_eq!(listener.ask("SUBSCRIBE __keyevent@0__:hset"), "subscribe __keyevent@0__:hset 1");
+    for key in 0..KEYS_COUNT {
+        assert_eq!(writer.ask(&format!("HSET new{key} f v")), "1");
+        assert_eq!(listener.answer(), format!("message __keyevent@0__:hset new{key}"));
+    }
+    assert_eq!(writer.ask("RPUSH q7 job; LLEN q7"), "1; 0");
+    assert_eq!(waiter.answer(), "q7 job");
+}
+
+/// Symptom: a transaction cost ten times as much with Redis' defaults. Cause: a core could have refused its part, so the transaction
+/// thread ran it on copies. Cure: the client's core admits it for all cores.
+#[test]
+fn a_transaction_runs_on_the_cores_with_a_log_and_without_eviction() {
+    let site = Site::new();
+    let run = site.start("--cores 8 --durability everysec --disable_evictions");
+    let (mut client, mut observer) = (connect(&run.server), run.server.connect());
+    // The cores count only the sets that they execute. A slow disk may send a transaction to the thread.
+    until(|| {
+        let before = total(&mut observer, "sets");
+        assert!(client.ask("MULTI; SET a 1; SET b 1; SET c 1; SET d 1; SET e 1; EXEC").ends_with("; OK OK OK OK OK"));
+        total(&mut observer, "sets") == before + 5
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn transactions_that_fill_a_node_are_stored_whole_or_not_at_all() {
+    let server = start(&["--memory_size", "16", "--disable_evictions"]);
+    let (mut client, value) = (connect(&server), "v".repeat(3000));
+    let mut store = |round: usize| {
+        let sets: String = (0..8).map(|key| format!("SET {round}:{key} {value}; ")).collect();
+        client.ask(&format!("MULTI; {sets}EXEC")).ends_with(&format!("; {}", ["OK"; 8].join(" ")))
+    };
+    let stored_count = (0..2000).take_while(|round| store(*round)).count();
+    assert!((100..2000).contains(&stored_count), "{stored_count}");
+    assert_eq!(client.ask("DBSIZE"), (8 * stored_count).to_string());
+}
