@@ -295,6 +295,8 @@ fn a_borrowed_write_needs_a_turn_of_the_owner_unless_the_log_ticks() {
 #[test]
 fn a_plain_request_stays_plain_beside_locked_and_tracked_keys() {
     let mut bench = Bench::new(16 << 20);
+    // The first write sets up the index, which is not plain.
+    bench.set("first", b"0");
     bench.engine.track(&crate::engine::Wanted { reads: true, prefixes: vec![b"page:"[..].into()], keys_max: 10 });
     bench.engine.note_read(b"read", 0, Default::default());
     bench.engine.lend(b"lent", 0, START);
