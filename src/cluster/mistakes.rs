@@ -284,4 +284,7 @@ pub enum Mistake {
     /// A node that the majority takes back builds on its old values, though it reaches none of the nodes that have stood in for it.
     #[cfg(feature = "planted_faults")]
     StandInsUnread,
+    /// A report of uses, or the item for it, is dropped if its link is full or a lease is late.
+    #[cfg(feature = "planted_faults")]
+    UsesNotPostponed,
 }

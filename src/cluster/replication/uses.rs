@@ -3,14 +3,18 @@
 //! ```text
 //!   the first owner's eviction spares a used item  --VERSIONS, used-->  the other owners count the uses
 //!                     the item, with its uses      <-----DIFFER------   those that they lack
-//!                     the same, if it is in use    <-VERSIONS, used--   another owner has evicted it from its main queue
+//!                     the same, if it is in use    <-VERSIONS, used--   another owner has evicted it after a use
 //! ```
 //!
 //! Only the first owner serves reads, so to the others every item looks unread. A report costs some 40 bytes for each item and lap of
 //! its eviction queue, however often the item is read; a ring with spare memory sends none. The owners' main queues turn at different
 //! speeds, so a replica may go long before the first owner examines its item: hence the report in the other direction.
 //!
+//! A lap can take hours. So an entry or item that finds its link full, or a lease late, is postponed rather than dropped.
+//!
 //! Lives here: these reports. Not here: the count of uses (`engine::eviction`), replicas that a node has missed (`handoff`).
+
+use std::collections::VecDeque;
 
 use super::anti_entropy::answer_to;
 use super::send::{self, Destination};
@@ -25,6 +29,7 @@ use crate::key::Key;
 use crate::limits;
 use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Along, Frame, FrameError, Horizon, Kind, VersionsFlags};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 /// An entry of a report: that of a `Versions` frame, after one byte for its uses.
@@ -48,10 +53,43 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// The reports and restorations of one core.
+#[derive(Default)]
+pub(in crate::cluster) struct Uses {
+    budget: Budget,
+    postponed: VecDeque<Postponed>,
+    postponed_bytes: usize,
+}
+
+/// A message to another owner about an item.
+#[derive(Clone, Copy)]
+struct Message {
+    node: PeerId,
+    version: Version,
+    content: Content,
+}
+
+#[derive(Clone, Copy)]
+enum Content {
+    /// An entry of a report.
+    Uses(u8),
+    /// The item itself.
+    Item,
+}
+
+struct Postponed {
+    key: Box<[u8]>,
+    message: Message,
+    deadline: Monotonic,
+}
+
+/// The obstacle to a message will pass: a full link, a link that is being made, or a late lease.
+struct NotNow;
+
 /// Allows one restored item for each replica of a client's write. An owner with less memory evicts one used item for each that it
 /// gets, and the two nodes would go on for ever.
 #[derive(Default)]
-pub(in crate::cluster) struct Budget {
+struct Budget {
     spent: u64,
 }
 
@@ -70,27 +108,24 @@ struct Report {
     list: Vec<u8>,
 }
 
-/// Reports the items that eviction has examined since the last tick.
+/// Sends the postponed messages, and reports the items that eviction has examined since the last tick.
 pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
     let has_replicas = turn.cluster.view.ring.redundancy() > 1 && !planted!(turn.cluster.options, UsesUnreported);
     let (examined, mut reports) = (turn.engine.take_examined(has_replicas), Vec::<Report>::new());
+    send_postponed(turn, &mut reports);
     for item in examined.iter() {
-        let entry = Entry { key: Key::new(item.key), version: item.version, uses: item.uses };
-        let owners = turn.owners(turn.bucket_of(entry.key.hash));
+        let key = Key::new(item.key);
+        let owners = turn.owners(turn.bucket_of(key.hash));
         let receivers = match owners.iter().position(|&owner| owner == turn.me()) {
-            Some(0) if entry.uses > 0 => &owners[1..],
-            Some(1..) if entry.uses == 0 => &owners[..1],
+            Some(0) if item.uses > 0 => &owners[1..],
+            Some(1..) if item.uses == 0 => &owners[..1],
             // If a replica reported the uses that it was told of, the owners would keep each other's items for ever.
             _ => &[],
         };
         for &node in receivers {
-            let Some(link) = link_for(turn, node, entry.key.hash) else { continue };
-            let open = reports.iter().rposition(|report| report.link == link && report.list.len() < frame::VERSIONS_BYTES_MAX);
-            let open = open.unwrap_or_else(|| {
-                reports.push(Report { link, list: Vec::new() });
-                reports.len() - 1
-            });
-            entry.write(&mut reports[open].list);
+            if report(turn, node, &Entry { key, version: item.version, uses: item.uses }, &mut reports).is_err() {
+                postpone(turn, &key, Message { node, version: item.version, content: Content::Uses(item.uses) });
+            }
         }
     }
     for Report { link, list } in reports {
@@ -100,12 +135,58 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
     }
 }
 
-/// The link to an owner, if it takes reports and has room. Clients' requests come first: the next lap reports the item again.
-fn link_for(turn: &mut Turn<'_>, node: PeerId, hash: u64) -> Option<LinkId> {
-    let Reach::There(link) = turn.reach(node, hash) else { return None };
+/// Adds an entry to the report for a node.
+fn report(turn: &mut Turn<'_>, node: PeerId, entry: &Entry<'_>, reports: &mut Vec<Report>) -> Result<(), NotNow> {
+    let Some(link) = link_for(turn, node, entry.key.hash)? else { return Ok(()) };
+    let open = reports.iter().rposition(|report| report.link == link && report.list.len() < frame::VERSIONS_BYTES_MAX);
+    let open = open.unwrap_or_else(|| {
+        reports.push(Report { link, list: Vec::new() });
+        reports.len() - 1
+    });
+    entry.write(&mut reports[open].list);
+    Ok(())
+}
+
+/// The link to an owner; `None` if it is down or takes no reports. Clients' requests come first, so the link must have spare room.
+fn link_for(turn: &mut Turn<'_>, node: PeerId, hash: u64) -> Result<Option<LinkId>, NotNow> {
+    let link = match turn.reach(node, hash) {
+        Reach::There(link) => link,
+        Reach::Unknown => return Err(NotNow),
+        Reach::Away => return Ok(None),
+    };
     let (links, requests) = (&turn.cluster.links, &turn.cluster.requests);
+    if !links.agreement(node).is_some_and(|agreement| agreement.has(Feature::Uses)) {
+        return Ok(None);
+    }
     let has_room = links.link(link).outstanding < limits::PEER_WINDOW / 2 && requests.bytes() < BYTES_IN_FLIGHT_MAX;
-    (has_room && links.agreement(node).is_some_and(|agreement| agreement.has(Feature::Uses))).then_some(link)
+    has_room.then_some(Some(link)).ok_or(NotNow)
+}
+
+/// Keeps a message for a later tick, if the queue has room.
+fn postpone(turn: &mut Turn<'_>, key: &Key<'_>, message: Message) {
+    let uses = &mut turn.cluster.uses;
+    if uses.postponed_bytes < POSTPONED_BYTES_MAX && !planted!(turn.cluster.options, UsesNotPostponed) {
+        uses.postponed_bytes += size_of::<Postponed>() + key.bytes.len();
+        uses.postponed.push_back(Postponed { key: key.bytes.into(), message, deadline: turn.at + POSTPONED_MS_MAX });
+    }
+}
+
+/// Sends the postponed messages, up to the first that must wait on.
+fn send_postponed(turn: &mut Turn<'_>, reports: &mut Vec<Report>) {
+    while let Some(first) = turn.cluster.uses.postponed.pop_front() {
+        let (key, Message { node, version, content }) = (Key::new(&first.key), first.message);
+        let result = match content {
+            _ if turn.at >= first.deadline || turn.cluster.view.node(node).is_none() => Ok(()),
+            Content::Uses(uses) => report(turn, node, &Entry { key, version, uses }, reports),
+            Content::Item => try_restore(turn, node, &key, version),
+        };
+        if result.is_err() {
+            // An idle core would not renew its leases.
+            turn.cluster.active_now(turn.at);
+            return turn.cluster.uses.postponed.push_front(first);
+        }
+        turn.cluster.uses.postponed_bytes -= size_of::<Postponed>() + first.key.len();
+    }
 }
 
 /// Counts the reported uses, and answers with the items that are absent here. Sends the evicted items that are in use here.
@@ -156,19 +237,28 @@ pub(in crate::cluster) fn on_answer(
     Ok(())
 }
 
+/// Sends an owner a version that it lacks, now or later.
+fn restore(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>, version: Version) {
+    if try_restore(turn, node, key, version).is_err() {
+        postpone(turn, key, Message { node, version, content: Content::Item });
+    }
+}
+
 /// Sends an owner a version that it lacks. A later version has its own replica on the way; and an item that may be stale here stays
 /// here, because that owner may have evicted a newer one.
-fn restore(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>, version: Version) {
-    let is_current = turn.cluster.leases.has_all(turn.at) && !turn.cluster.is_changing() && !turn.is_missing(key.hash);
-    if is_current
+fn try_restore(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>, version: Version) -> Result<(), NotNow> {
+    let is_due = !turn.cluster.is_changing()
+        && !turn.is_missing(key.hash)
         && turn.owns(node, key.hash)
-        && turn.engine.header_of(key, turn.now).is_some_and(|item| item.version == version)
-        && let Some(link) = link_for(turn, node, key.hash)
-        && turn.cluster.restorations.spend(turn.cluster.figures.copies_sent)
-    {
-        let to = Destination::new(node, link, Along::default()).with_uses(turn.engine.uses(key).max(1));
-        send::send(turn, key, to, |_| Purpose::Repair);
+        && turn.engine.header_of(key, turn.now).is_some_and(|item| item.version == version);
+    if is_due && let Some(link) = link_for(turn, node, key.hash)? {
+        turn.cluster.leases.has_all(turn.at).then_some(()).ok_or(NotNow)?;
+        if turn.cluster.uses.budget.spend(turn.cluster.figures.copies_sent) {
+            let to = Destination::new(node, link, Along::default()).with_uses(turn.engine.uses(key).max(1));
+            send::send(turn, key, to, |_| Purpose::Repair);
+        }
     }
+    Ok(())
 }
 
 /// Whether a `Put` only restores a used item. No node relies on it, so it needs no sync of the log.
@@ -179,6 +269,10 @@ pub(super) fn is_restoration(turn: &Turn<'_>, from: PeerRequest, head: &frame::H
 
 /// Most items that are restored without a further write: a few lists of eviction.
 const SAVINGS_MAX: u64 = 16 << 10;
+/// The size of a full queue of postponed messages: some 4,000 with keys of 24 bytes.
+const POSTPONED_BYTES_MAX: usize = 256 << 10;
+/// The time after which a postponed message is dropped, in milliseconds. By then a peer that gives no lease is declared down.
+const POSTPONED_MS_MAX: u64 = 5000;
 /// Bytes in flight from which this core sends no reports and no items for them.
 const BYTES_IN_FLIGHT_MAX: usize = limits::PEER_OUTSTANDING_BYTES_MAX / 4;
 

@@ -1,5 +1,5 @@
-//! Lists the items that eviction has spared for their uses, and those that it has taken from the main queue, so that a ring can keep
-//! their replicas together.
+//! Lists the items that eviction has spared for their uses, and those that it has taken though they were used once, so that a
+//! ring can keep their replicas together.
 //!
 //! Lives here: the bounded list. Not here: the reports (`cluster::replication::uses`).
 

@@ -97,7 +97,31 @@ impl Engine {
             if extent.state == segment::State::Open {
                 return;
             }
+            self.note_passed(id);
             self.log.pass(id, Queue::Main);
+        }
+    }
+
+    /// Lists the used items of an extent that leaves the small queue unexamined. In a full ring, the other owners evict them there.
+    fn note_passed(&mut self, id: u32) {
+        if self.examined.is_none() || self.statistics.evicted == 0 {
+            return;
+        }
+        if let Some(location) = self.log.extent(id).value_record() {
+            return self.note_if_used(location, self.hash_at(location));
+        }
+        let mut offset = 0;
+        while let (batch, next) = self.look_ahead(id, offset, BATCH)
+            && !batch.is_empty()
+        {
+            batch.into_iter().for_each(|(location, hash)| self.note_if_used(location, hash));
+            offset = next;
+        }
+    }
+
+    fn note_if_used(&mut self, location: Location, hash: u64) {
+        if let Some(uses @ 1..) = self.place_of(location, hash).map(|place| self.index.slot(place).frequency()) {
+            self.note_examined(location, uses);
         }
     }
 
@@ -329,7 +353,7 @@ impl Engine {
         self.statistics.evicted_time_s = u64::from(record.idle_s(self.now.seconds()));
         let (bytes, queue) = (record.record_bytes() + self.log.extent_bytes(record), self.queue_of(location));
         let queue = if queue == Queue::Small { queue } else { Queue::Main };
-        if queue == Queue::Main {
+        if queue == Queue::Main || slot.frequency() > 0 {
             self.note_examined(location, 0);
         }
         self.note_loss(location);

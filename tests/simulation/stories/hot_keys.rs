@@ -31,6 +31,10 @@ fn missing(story: &mut Story) -> Vec<usize> {
 
 /// A full ring that has all hot keys. Keys that are hot from the start enter the main queue unexamined.
 fn full_ring(first_hot_round: usize, mistake: Option<Mistake>) -> Story {
+    full_ring_with(first_hot_round, mistake, |story, sets| sets.iter().for_each(|set| assert_eq!(story.ask(0, set), "STORED")))
+}
+
+fn full_ring_with(first_hot_round: usize, mistake: Option<Mistake>, store_pages: impl Fn(&mut Story, &[String])) -> Story {
     let mut story = Story::of_plan(Plan { memory_bytes: 6 << 20, ..plan_of(vec![1; 3], 2, mistake) });
     let page = "p".repeat(3000);
     for round in 0..first_hot_round + 40 {
@@ -38,17 +42,15 @@ fn full_ring(first_hot_round: usize, mistake: Option<Mistake>) -> Story {
         for _ in (0..3).filter(|_| round >= first_hot_round) {
             missing(&mut story).into_iter().for_each(|number| _ = story.ask(0, &commands(number)[0]));
         }
-        for number in 0..100 {
-            assert_eq!(story.ask(0, &format!("set page{round}:{number} 0 0 3000\r\n{page}\r\n")), "STORED");
-        }
+        let sets = Vec::from_iter((0..100).map(|number| format!("set page{round}:{number} 0 0 3000\r\n{page}\r\n")));
+        store_pages(&mut story, &sets);
     }
     assert_eq!(missing(&mut story), [0; 0]);
     story
 }
 
 /// The number of hot keys that the death of a node costs.
-fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
-    let mut story = full_ring(first_hot_round, mistake);
+fn lost_count(mut story: Story) -> usize {
     story.world.crash(2);
     story.pause(2000);
     missing(&mut story).len()
@@ -56,9 +58,28 @@ fn lost_count(first_hot_round: usize, mistake: Option<Mistake>) -> usize {
 
 #[test]
 fn the_replicas_of_a_full_cache_hold_what_is_read() {
-    let counts =
-        [(0, None), (40, None), (40, Some(Mistake::UsesUnreported))].map(|(round, mistake)| lost_count(round, mistake));
+    let counts = [(0, None), (40, None), (40, Some(Mistake::UsesUnreported))]
+        .map(|(round, mistake)| lost_count(full_ring(round, mistake)));
     assert!(counts[0].max(counts[1]) <= HOT_COUNT / 50 && counts[2] > HOT_COUNT / 10, "{counts:?} of {HOT_COUNT}");
+}
+
+/// Symptom: after bursts of writes, or on busy CPUs, a death cost up to a sixth of the hot keys. Causes: items that entered the main queue
+/// unexamined were not reported, and none was restored while a lease was late. Cure: they are reported, and postponed.
+#[test]
+fn bursts_and_late_leases_cost_no_replica_of_a_hot_key() {
+    let store_beside_paused_node = |story: &mut Story, sets: &[String]| {
+        story.world.nodes[1].paused_until = story.world.now + 330;
+        story.pause(240);
+        (0..).zip(sets).for_each(|(client, set)| story.world.request(2, 0, (client, 0), 0, set.as_bytes()));
+        let (end, mut stored_count) = (story.world.now + 400, 0);
+        while story.world.step(end) {
+            stored_count += story.world.answers.drain(..).filter(|(_, _, reply)| reply == b"STORED\r\n").count();
+        }
+        assert_eq!(stored_count, sets.len());
+    };
+    let counts = [None, Some(Mistake::UsesNotPostponed)]
+        .map(|mistake| lost_count(full_ring_with(40, mistake, store_beside_paused_node)));
+    assert!(counts[0] == 0 && counts[1] > 0, "{counts:?} of {HOT_COUNT}");
 }
 
 /// Each node starts empty, and gets its keys back from the others before the next one goes. Nobody stores a hot key again.
