@@ -186,7 +186,7 @@ impl Links {
     }
 
     /// Whether any link to a node is on probation. Its contact then says nothing new: a slow node makes contact all the time.
-    pub(super) fn is_on_probation(&self, node: PeerId) -> bool {
+    pub(in crate::cluster) fn is_on_probation(&self, node: PeerId) -> bool {
         self.of_node(node).iter().any(|&link| self.activity(link).health.is_on_probation())
     }
 

@@ -37,9 +37,9 @@ use super::state::operations::{Attempt, Conflict, OpState, OperationId};
 use super::state::requests::{Purpose, SentItem};
 use super::view::{Owners, PeerId};
 use super::{Ack, Cluster, Mistake, Turn, handoff};
-use crate::command::{Command, Error, Verb};
+use crate::command::{Command, Effect, Error, Verb};
 use crate::limits;
-use crate::peer::frame::{Along, Frame, FrameError, Outcome, PutDone, PutDoneFlags};
+use crate::peer::frame::{Along, Execute, Frame, FrameError, Outcome, PutDone, PutDoneFlags};
 use crate::placement::REDUNDANCY_MAX;
 use crate::protocol::Head;
 use crate::resp::errors::NOT_COPIED;
@@ -394,7 +394,7 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
         return reply::finish(turn, id);
     }
     if was_seen {
-        return reply::fail(turn, id, Error::Interrupted);
+        return if has_slow_rival(turn, id) { reply::finish(turn, id) } else { reply::fail(turn, id, Error::Interrupted) };
     }
     let Some(op) = turn.op(id) else { return };
     op.conflicts += 1;
@@ -406,6 +406,18 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
             refetch(turn, id, node);
         }
     }
+}
+
+/// Whether a request is a plain write of a cached key that has an owner on probation. That owner serves its own clients, as in a split,
+/// and the later write wins: had its replica been a moment slower, this write would be acknowledged already.
+#[cold]
+fn has_slow_rival(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let Some(hash) = turn.op(id).filter(|op| op.effect == Effect::Write).map(|op| op.hash) else { return false };
+    let is_kept =
+        |turn: &mut Turn<'_>, execute: &Execute<'_>| with_plain_key(&execute.command, |key| turn.engine.is_precious(key));
+    let owners = turn.owners(turn.bucket_of(hash));
+    owners.iter().any(|&owner| owner != turn.me() && turn.cluster.links.is_on_probation(owner))
+        && with_command(turn, id, is_kept) == Some(false)
 }
 
 /// Whether a write that has lost a conflict counts as earlier than a flush that began meanwhile, and has removed it everywhere.

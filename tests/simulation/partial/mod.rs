@@ -350,6 +350,13 @@ fn a_core_without_a_link_to_a_slow_node_gives_it_up_too() {
     assert_eq!([80_002_301, 90_012_598, 90_013_295].map(run).concat(), [""; 0]);
 }
 
+/// Symptom: a set of a cached key at a healthy node "may have been executed". Cause: the replica of a slow node's own write had overtaken
+/// it. Cure: the later write wins, as if that replica had come after the reply.
+#[test]
+fn the_writes_of_a_slow_node_fail_no_set_at_the_others() {
+    assert_eq!(run(130_000_445), [""; 0]);
+}
+
 /// Symptom: one core refused kept keys for 5 s after a node of an older release had returned from a pause. Cause: it had put that node on
 /// probation, which only a newer one can shorten.
 #[test]
