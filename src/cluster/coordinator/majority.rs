@@ -39,6 +39,13 @@ pub(super) fn is_certain(turn: &Turn<'_>) -> bool {
     !turn.engine.has_precious() || turn.cluster.leases.all_peers_up(turn.at)
 }
 
+/// Whether the peers have all granted leases again, though some still vote against this node. The responses to an earlier fetch then say
+/// nothing: a stand-in may have written since.
+#[inline]
+pub(super) fn is_certain_before_votes(turn: &Turn<'_>, hash: u64) -> bool {
+    turn.engine.has_precious() && turn.cluster.leases.all_peers_up(turn.at) && is_rejected(turn, hash)
+}
+
 /// Whether the rules apply to a key. Under `--conflicts keep` and `reload`, the user wants both sides of a split to write.
 pub(in crate::cluster) fn applies(turn: &Turn<'_>, key: &Key<'_>) -> bool {
     let (report, place) = (&turn.cluster.splits.report, database_of(key.bytes).0);

@@ -586,7 +586,8 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     if op.effect != Effect::Pure && at >= op.deadline {
         return reject::give_back(turn, id);
     }
-    let (has_lapsed, has_claim, is_read) = (at >= op.known_until, op.has_claim, op.effect.is_read());
+    let (hash, known_until, has_claim, is_read) = (op.hash, op.known_until, op.has_claim, op.effect.is_read());
+    let has_lapsed = at >= known_until || majority::is_certain_before_votes(turn, hash);
     if !turn.cluster.holds.is_empty() && waits_for_hold(turn, id) {
         return try_at_next_tick(turn, id);
     }

@@ -160,7 +160,9 @@ impl Load {
                 _ if request.is_conflict() => Kind::CachedInConflict,
                 _ => Kind::Cached,
             };
-            (time_ms.contains(&request.sent_ms) || time_ms.contains(&request.answered_ms)) && must_succeed(request.node, kind)
+            // A conflict takes place at the execution, however long the request has waited for that.
+            let was_sent = time_ms.contains(&request.sent_ms) && kind != Kind::CachedInConflict;
+            (was_sent || time_ms.contains(&request.answered_ms)) && must_succeed(request.node, kind)
         };
         let failed = self.requests.iter().filter(is_judged).find(|request| request.has_failed());
         failed.map(|request| format!("progress in {time_ms:?}: {}", describe(request)))

@@ -330,6 +330,13 @@ fn a_node_that_has_waited_for_votes_reads_again() {
     assert_eq!(run(90_005_031), [""; 0]);
 }
 
+/// Symptom: a counter gave a number twice as a slow node returned. Cause: that node had read the key while it counted as down, and built on
+/// that value when its leases came back before the votes. Cure: it then reads again.
+#[test]
+fn a_node_whose_leases_return_before_the_votes_reads_again() {
+    assert_eq!(run(140_010_950), [""; 0]);
+}
+
 /// Symptom: counters fell back when a split of one node from four healed in part. Cause: that node had a majority without the two that
 /// had its keys. Cure: it refuses those keys.
 #[test]
