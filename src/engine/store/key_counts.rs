@@ -64,6 +64,11 @@ impl Engine {
         Census { databases, is_exact }
     }
 
+    /// Whether the counts may include keys that were flushed or deleted, and not only expired ones.
+    pub(crate) fn may_count_deleted_keys(&self) -> bool {
+        self.counts.earliest_s == 0
+    }
+
     /// Whether the database with this id may have keys here.
     pub(crate) fn may_have_keys_in(&mut self, place: u8, now: Timestamp) -> bool {
         self.advance(now);

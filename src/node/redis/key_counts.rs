@@ -6,19 +6,24 @@ use std::collections::BTreeMap;
 
 use super::keyspace::Tally;
 use crate::node::control::Cores;
+use crate::runtime::core::Core;
 
 /// The key counts of a node, including its replicas of other nodes' keys.
 pub(super) struct Census {
     /// The counts of the databases that have keys, by database id.
     pub tallies: BTreeMap<u8, Tally>,
     /// False if expired keys may be counted.
-    pub is_exact: bool,
+    is_exact: bool,
+    may_count_deleted: bool,
 }
 
 impl Census {
     /// Sums the counts of all cores; `None` if a core does not answer.
     pub fn take(cores: &Cores) -> Option<Self> {
-        let parts = cores.ask(|core| core.context.shard.engine.census(core.context.now));
+        let ask = |Core { context, .. }: &mut Core| {
+            (context.shard.engine.census(context.now), context.shard.engine.may_count_deleted_keys())
+        };
+        let (parts, doubts): (Vec<_>, Vec<_>) = cores.ask(ask).into_iter().unzip();
         let mut tallies = BTreeMap::<u8, Tally>::new();
         for (place, count) in parts.iter().flat_map(|part| &part.databases) {
             let sum = tallies.entry(*place).or_default();
@@ -26,7 +31,13 @@ impl Census {
             sum.expires += count.expires;
             sum.ttl_s += count.ttl_s;
         }
-        (parts.len() == cores.inboxes.len()).then(|| Self { tallies, is_exact: parts.iter().all(|part| part.is_exact) })
+        let (is_exact, may_count_deleted) = (parts.iter().all(|part| part.is_exact), doubts.contains(&true));
+        (parts.len() == cores.inboxes.len()).then_some(Self { tallies, is_exact, may_count_deleted })
+    }
+
+    /// Whether these counts answer `DBSIZE`. Among many keys, expired ones count until they are removed, as in Redis.
+    pub fn suffices(&self) -> bool {
+        self.is_exact || (!self.may_count_deleted && self.keys_count() > WALKED_KEYS_MAX)
     }
 
     /// The number of keys in all databases.
@@ -42,3 +53,7 @@ impl Census {
         self.tallies
     }
 }
+
+/// The most keys of a node that a command visits while other clients wait, or only to count them. `KEYS *` and `FLUSHDB` were measured at 2 to
+/// 3.5 us a key.
+pub(super) const WALKED_KEYS_MAX: u64 = 20_000;

@@ -273,9 +273,9 @@ impl Keyspace {
         Ok(())
     }
 
-    /// How many keys there are, by database. Walks over them in a ring, and while expired keys wait for their removal.
+    /// How many keys there are, by database. Walks over them in a ring, and over a few while expired ones wait for their removal.
     pub fn tallies(&self) -> Result<BTreeMap<u8, Tally>, Refusal> {
-        if let Some(census) = self.census_if_alone().filter(|census| census.is_exact) {
+        if let Some(census) = self.census_if_alone().filter(Census::suffices) {
             return Ok(census.tallies);
         }
         self.count(&Look::default())
@@ -329,6 +329,9 @@ impl Keyspace {
 
     /// Some key, from a place that nobody knows before.
     fn random(&self, database: u8) -> Result<Option<Vec<u8>>, Refusal> {
+        if self.census_if_alone().is_some_and(|census| !census.tallies.contains_key(&database)) {
+            return Ok(None);
+        }
         let mut seed = [0; 8];
         _ = getrandom::fill(&mut seed);
         let mut random = Random(u64::from_le_bytes(seed));

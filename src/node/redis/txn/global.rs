@@ -14,7 +14,7 @@ use crate::call::batch::{self, Batch};
 use crate::call::builtin::query::{Keyspace, Query};
 use crate::node::control::Cores;
 use crate::node::redis::definitions::query_of;
-use crate::node::redis::key_counts::Census;
+use crate::node::redis::key_counts::{Census, WALKED_KEYS_MAX};
 use crate::runtime::sequencer::GlobalLock;
 use crate::runtime::shared::sequencer_faults::OrderFault;
 
@@ -84,6 +84,3 @@ pub(super) fn lock(transactions: &mut Transactions, batch: &Batch) -> Result<Opt
     }
     Ok(Some(lock))
 }
-
-/// Maximum number of keys on a node for which a scan takes the lock. `KEYS *` and `FLUSHDB` were measured at 2 to 3.5 us a key.
-const WALKED_KEYS_MAX: u64 = 20_000;

@@ -101,3 +101,13 @@ fn a_scan_passes_over_the_cores_that_have_no_key_of_its_database() {
     assert_eq!(client.ask("SELECT 2; SCAN 0 COUNT 1").trim_end(), "OK; 0");
     assert_eq!(client.ask("RANDOMKEY; SELECT 0; KEYS k99"), "nil; OK; k99");
 }
+
+#[test]
+fn the_size_of_a_large_database_drops_as_its_expired_keys_are_removed() {
+    let server = start("--cores 4");
+    let mut client = connect(&server);
+    client.ask(&super::mset(25_000, "v"));
+    client.ask(&(0..100).map(|number| format!("SET short{number} v PX 1")).collect::<Vec<_>>().join("; "));
+    until(|| client.ask("DBSIZE") == "25000");
+    assert_eq!(client.ask("SELECT 1; RANDOMKEY; DBSIZE"), "OK; nil; 0");
+}
