@@ -79,6 +79,11 @@ pub fn calls(mut bytes: &[u8]) -> impl Iterator<Item = (Call, &[u8])> + Clone {
     })
 }
 
+/// The names of the commands in the bytes of a batch.
+pub(crate) fn names<'a>(registry: &'a Registry, bytes: &'a [u8]) -> impl Iterator<Item = &'a str> {
+    calls(bytes).filter_map(|(call, _)| registry.spec(call.number)).map(|spec| spec.name)
+}
+
 /// Calls `found` with the database and name of every key of a command.
 ///
 /// # Errors
@@ -196,6 +201,11 @@ impl Runner<'_> {
                 done => break done,
             }
         };
+        self.end_among(call, done, answer);
+    }
+
+    /// Writes the answer of such a command, unless it has answered itself.
+    pub(crate) fn end_among(&self, call: Call, done: Result<Done, Fault>, answer: &mut Vec<u8>) {
         match done {
             Ok(Done::Answered) => {}
             Ok(Done::Wait { null_array, .. }) => {

@@ -4,7 +4,7 @@
 //! transaction knows the number of receivers at once, although the message is sent only when the script or transaction ends.
 //!
 //! Lives here: the counts, and the replies of `PUBSUB`. Not here: which clients subscribe, and the delivery
-//! (`node::redis::pubsub`).
+//! (`runtime::shared::broker`).
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;

@@ -81,7 +81,7 @@ mod upstream;
 pub(crate) use self::commands::fast_path::NotPlain;
 pub(crate) use self::commands::redis::ordered::{Confinement, Room};
 pub(crate) use self::commands::redis::script_keys::Touches;
-pub(crate) use self::commands::redis::{AllEngines, OWNERS_MAX, Owners, Ran};
+pub(crate) use self::commands::redis::{EngineSet, LockedRun, OWNERS_MAX, Origin, Ran};
 #[cfg(feature = "planted_faults")]
 pub use self::disk::JournalMistake;
 pub(crate) use self::disk::{

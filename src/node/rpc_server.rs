@@ -31,7 +31,6 @@ use crate::node::ring::{upstream_rules, users};
 use crate::node::start::{StartError, start_thread};
 use crate::node::users::{Editor, spread};
 use crate::peer::frame::ToldCode;
-use crate::protocol::Head;
 use crate::routing::Ticket;
 use crate::runtime::os::clock;
 use crate::runtime::shared::requests::{ControlRequest, MembersRequest, OwnedControl};
@@ -66,8 +65,7 @@ fn hear(cores: &Cores, channels: &Sender<ControlRequest>, request: &MembersReque
         return reply(cores, request, ToldCode::Refused, BUSY.into());
     }
     for heard in pubsub::heard(batch) {
-        let (control, framing) = (OwnedControl::Channels(heard), Head::Text(Default::default()));
-        queue.send(channels, ControlRequest { core: request.core, ticket, control, framing });
+        queue.send(channels, ControlRequest::internal(request.core, ticket, OwnedControl::Channels(heard)));
     }
     reply(cores, request, ToldCode::Text, Vec::new());
 }

@@ -53,6 +53,11 @@ pub struct SlowCall {
 }
 
 impl SlowCall {
+    /// The words that are kept of a transaction: the names of its commands.
+    pub(crate) fn of_transaction<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Box<[u8]>> {
+        Self::kept(&std::iter::once("EXEC").chain(names).map(str::as_bytes).collect::<Vec<_>>())
+    }
+
     /// The words of a command as Redis keeps them: 32 at most, of 128 bytes each, and how much there is beyond.
     pub fn kept(words: &[&[u8]]) -> Vec<Box<[u8]>> {
         let words = crate::users::redact(words);

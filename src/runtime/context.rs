@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 
 use super::connection::peer::PeerSetup;
-use super::mesh::{Mesh, take_news};
+use super::mesh::Mesh;
 use super::os::clock::TICK_NS_MAX;
 // Released under this path.
 pub use super::shared::requests::{
@@ -26,6 +26,7 @@ use crate::engine::DISK_SLOW;
 use crate::key::{Key, bucket_of};
 use crate::latency::{self, Latency};
 use crate::limits;
+use crate::metrics::Counters;
 use crate::observe::commands::Commands;
 use crate::observe::slow::{SlowCall, SlowRequest, SlowRequests, Waited};
 use crate::protocol::{self, Head};
@@ -83,6 +84,14 @@ pub struct Context {
     pub pause: Pause,
     /// An HTTP client was here since the last time that deadlines were looked at.
     pub serves_http: bool,
+}
+
+/// The parts of a context with which its core executes requests on a borrowed engine.
+pub(super) struct Executor<'a> {
+    pub counters: &'a mut Counters,
+    pub commands: &'a mut Commands,
+    pub options: &'a protocol::Options,
+    pub now: Timestamp,
 }
 
 /// A request that was sent elsewhere.
@@ -145,14 +154,7 @@ impl Context {
             let key = Key::named(&event.key, numbers.place_of(event.database));
             cluster.zip(key).is_none_or(|(cluster, key)| teller_of(cluster, key.hash) == Some(cluster.view.me))
         };
-        for control in take_news(&mut self.shard.engine, tells_of) {
-            self.ask(ControlRequest {
-                core: self.shard.id,
-                ticket: Ticket::NOBODY,
-                control,
-                framing: Head::Text(Default::default()),
-            });
-        }
+        self.mesh.access.tell_own_news(&mut self.shard.engine, tells_of);
     }
 
     /// The turn has ended, in which there was something to do.
@@ -191,9 +193,15 @@ impl Context {
     /// of the kernel, which every slow command includes.
     #[inline]
     pub fn note_heavy(&mut self, words: Value<'_>, is_line: bool, descriptor: i32) {
+        self.note_long(descriptor, || with_words(&words.joined(), is_line, SlowCall::kept));
+    }
+
+    /// As `note_heavy`. `words` returns the words that the slow log keeps.
+    #[inline]
+    pub(super) fn note_long(&mut self, descriptor: i32, words: impl FnOnce() -> Vec<Box<[u8]>>) {
         let has_ticked = || self.mesh.shared.clock.coarse_ns() > self.looked_ns.max(self.ns);
         if !self.slow.is_exact() && (self.slow.least_ns < TICK_NS_MAX || has_ticked()) {
-            self.look_at_clock(words, is_line, descriptor);
+            self.look_at_clock(descriptor, words);
         }
     }
 
@@ -214,25 +222,24 @@ impl Context {
                 {
                     (end, left) = (rest, left - 1);
                 }
-                self.look_at_clock(Value::Bytes(&words[..words.len() - end.len()]), false, descriptor);
+                self.look_at_clock(descriptor, || with_words(&words[..words.len() - end.len()], false, SlowCall::kept));
             }
             // A line, unless it is one of the keys of a command that was noted with its first.
             None if !request.starts_with(b"$") => {
                 let line = request.split(|byte| *byte == b'\n').next().unwrap_or_default();
-                self.look_at_clock(Value::Bytes(line), true, descriptor);
+                self.look_at_clock(descriptor, || with_words(line, true, SlowCall::kept));
             }
             None => {}
         }
     }
 
     #[cold]
-    fn look_at_clock(&mut self, words: Value<'_>, is_line: bool, descriptor: i32) {
+    fn look_at_clock(&mut self, descriptor: i32, words: impl FnOnce() -> Vec<Box<[u8]>>) {
         let now_ns = self.mesh.shared.clock.ns();
         let took_ns = now_ns.saturating_sub(self.looked_ns.max(self.ns));
         self.looked_ns = now_ns;
         if took_ns >= self.slow.least_ns {
-            let words = with_words(&words.joined(), is_line, SlowCall::kept);
-            self.slow.note_call(SlowCall { unix_ms: self.now.unix_ms, took_ns, words, descriptor });
+            self.slow.note_call(SlowCall { unix_ms: self.now.unix_ms, took_ns, words: words(), descriptor });
         }
     }
 
@@ -312,8 +319,7 @@ impl Context {
             ChannelRequest::Listen { kind, name } | ChannelRequest::Ignore { kind, name } => Some((*kind, name.clone())),
             _ => None,
         };
-        let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
-        self.ask(ControlRequest { core: self.shard.id, ticket, control, framing });
+        self.ask(ControlRequest::internal(self.shard.id, ticket, OwnedControl::Channels(request)));
         // The count follows the request: another core that sees a subscriber queues its message at once.
         if let Some((kind, name)) = subscription {
             self.mesh.shared.services.scripts.subscribers.change(kind, &name, listens);
@@ -329,20 +335,20 @@ impl Context {
     /// A connection that watched keys has ended.
     pub fn forget_watched(&self, connection: u32, generation: u32) {
         let ticket = Ticket { connection, generation, slot: u32::MAX, descriptor: -1 };
+        self.mesh.shared.services.watches.begin_ending(self.shard.id);
         self.tell_together(ticket, OwnedTogether::Unwatch);
     }
 
     /// Sends a request to the thread of commands on several cores.
     pub(crate) fn tell_together(&self, ticket: Ticket, request: OwnedTogether) {
-        let control = OwnedControl::Together(request);
-        self.ask(ControlRequest { core: self.shard.id, ticket, control, framing: Head::Text(Default::default()) });
+        self.ask(ControlRequest::internal(self.shard.id, ticket, OwnedControl::Together(request)));
     }
 
     /// Sends a request to the control plane.
     pub fn ask(&self, request: ControlRequest) {
         let sender = match request.control {
             OwnedControl::Together(_) => &self.together,
-            OwnedControl::Channels(_) => return self.mesh.shared.services.channels.send(&self.channels, request),
+            OwnedControl::Channels(_) => return self.mesh.shared.tell_channels(&self.channels, request),
             _ => &self.control,
         };
         // The channel closes only when the node ends; the connection is then closed too.

@@ -8,7 +8,7 @@
 //! Lives here: this path, and the unsafe pointer by which functions that Lua calls find the [`Caller`]. Not here: conversions
 //! (`values`).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -27,8 +27,8 @@ use crate::time::Timestamp;
 use crate::users::Sender;
 
 /// The running script, in its role as a client.
-pub(super) struct Caller<'c> {
-    pub host: &'c mut dyn Host,
+pub(super) struct Caller<'c, 'h> {
+    pub host: &'c RefCell<&'h mut dyn Host>,
     pub watch: &'c Watch<'c>,
     /// The user's rights, or `None` if the user may do everything.
     pub sender: Option<&'c Sender>,
@@ -68,7 +68,7 @@ pub(super) struct SoFar {
     refusals: Vec<Refusal>,
 }
 
-impl Caller<'_> {
+impl Caller<'_, '_> {
     /// Makes this caller available to the Lua code that `work` runs. `work` must catch Lua's errors.
     #[inline]
     pub fn during<T>(&mut self, work: impl FnOnce() -> T) -> T {
@@ -81,7 +81,7 @@ impl Caller<'_> {
     /// Adds the commands and refusals of a finished script to the node's statistics and log.
     #[inline]
     pub fn report(&mut self, scripts: &Scripts) {
-        scripts.tally.add(&self.so_far.calls, self.host.core(), self.registry.specs().len());
+        scripts.tally.add(&self.so_far.calls, self.host.borrow().core(), self.registry.specs().len());
         if let Some(note) = scripts.note_refusal.get() {
             self.so_far.refusals.drain(..).for_each(|refusal| note(refusal, self.now.unix_ms));
         }
@@ -128,7 +128,7 @@ impl Caller<'_> {
         }
         let (bytes_max, watch) = (self.memory_bytes(), self.watch);
         let Self { host, registry, now, random, events, reply, so_far: SoFar { protocol, .. }, .. } = self;
-        let mut answer = Answer::new(reply, *protocol);
+        let (mut host, mut answer) = (host.borrow_mut(), Answer::new(reply, *protocol));
         if spec.flags & flag::SERVER != 0 {
             match spec.name {
                 "time" => time(*now, &mut answer),
@@ -251,7 +251,7 @@ impl Caller<'_> {
 
 /// Passes the caller to `work`, which must not run Lua code.
 #[inline]
-pub(super) fn with<T>(work: impl FnOnce(&mut Caller<'_>) -> T) -> T {
+pub(super) fn with<T>(work: impl FnOnce(&mut Caller<'_, '_>) -> T) -> T {
     // SAFETY: the pointer is set only while `during` borrows the caller, and without Lua code no second reference is made.
     work(unsafe { CURRENT.get().as_mut() }.expect("only a script calls the functions of `redis`"))
 }
@@ -341,7 +341,7 @@ fn time(now: Timestamp, answer: &mut Answer<'_>) {
     answer.bulk_integer((now.unix_ms % 1000 * 1000) as i64);
 }
 
-thread_local!(static CURRENT: Cell<*mut Caller<'static>> = const { Cell::new(std::ptr::null_mut()) });
+thread_local!(static CURRENT: Cell<*mut Caller<'static, 'static>> = const { Cell::new(std::ptr::null_mut()) });
 
 /// The commands that only the parser knows.
 const OF_CONNECTION: &str =

@@ -29,6 +29,7 @@ mod standard;
 mod values;
 mod watchdog;
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use self::commands::Caller;
@@ -64,19 +65,19 @@ fn run(
 ) -> Result<Done, Fault> {
     let Work { keys, answer, now, random, events, registry } = work;
     let (database, databases_count, word_bytes_max) = (keys.database(), keys.databases_count(), keys.value_bytes_max());
-    let host = keys.host().ok_or(NO_HOST)?;
-    let mut watch = Watch::new(&interpreter.scripts.runs, host.core());
-    watch.patience_ms = host.patience_ms();
+    let host = &RefCell::new(keys.host().ok_or(NO_HOST)?);
+    let mut watch = Watch::new(&interpreter.scripts.runs, Some(host));
+    watch.patience_ms = host.borrow().patience_ms();
     let function = watch.during(|| interpreter.function(registry, request.source))?;
     // Only from here on: a script whose compilation is stopped counts as broken.
-    watch.holds_all_cores = host.holds_all_cores();
+    watch.may_restart = host.borrow().may_restart();
     let flags = function.flags;
     if flags.is_declared && !flags.is_read_only {
         if request.is_read_only {
             return Err(Fault::Line("ERR Can not execute a script with write flag using *_ro command."));
         }
         if !flags.allows_oom {
-            host.admit().map_err(|fault| if fault == Fault::Full { FULL } else { fault })?;
+            host.borrow_mut().admit().map_err(|fault| if fault == Fault::Full { FULL } else { fault })?;
         }
     }
     let mut caller = Caller {
@@ -104,7 +105,7 @@ fn run(
     }
     if watch.patience_ms.is_some() {
         let is_out_of_memory = result.as_ref().is_err_and(|failure| failure.is_out_of_memory);
-        caller.host.note_end(watch.spent_ms(), watch.stop().is_some() || is_out_of_memory);
+        host.borrow_mut().note_end(watch.spent_ms(), watch.stop().is_some() || is_out_of_memory);
     }
     interpreter.reply.set(caller.reply);
     if result.is_err() || watch.stop().is_some() {

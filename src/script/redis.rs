@@ -78,7 +78,7 @@ fn log(stack: &Stack) -> c_int {
     }
     let levels = [log::Level::Trace, log::Level::Debug, log::Level::Info, log::Level::Warn];
     let Some(&level) = levels.get(stack.number(1) as i64 as usize) else { raise_error(stack, "ERR Invalid debug level.") };
-    let is_among_first = |caller: &mut commands::Caller<'_>| {
+    let is_among_first = |caller: &mut commands::Caller<'_, '_>| {
         caller.so_far.log_lines_count += 1;
         caller.so_far.log_lines_count <= LOG_LINES_MAX
     };

@@ -18,17 +18,20 @@ use std::sync::Arc;
 use mlua::ffi;
 
 use super::stack::Stack;
-use crate::call::scripts::{Ending, Run, Runs};
+use crate::call::scripts::{Ending, Host, Run, Runs};
 
 pub(super) struct Watch<'r> {
     pub runs: &'r Runs,
-    core: Option<u16>,
+    /// `None` while a script is only compiled.
+    host: Option<&'r dyn SharedHost>,
     /// The time of the first check.
     started_ms: Cell<Option<u64>>,
     /// The host's timeout: see `Host::patience_ms`.
     pub patience_ms: Option<u64>,
-    /// See `Host::holds_all_cores`.
-    pub holds_all_cores: bool,
+    /// See `Host::may_restart`.
+    pub may_restart: bool,
+    /// The end of the last `Host::pause`.
+    resumed_ms: Cell<Option<u64>>,
     /// The time of the last check, and the part of the timeout that is used up.
     spent: Cell<(Option<u64>, u64)>,
     /// The thread's CPU time at the first check, if the host has a timeout.
@@ -40,6 +43,25 @@ pub(super) struct Watch<'r> {
     run: RefCell<Option<Arc<Run>>>,
 }
 
+/// The host, which the script's commands use too.
+pub(super) trait SharedHost {
+    /// The cores that the script holds up.
+    fn cores(&self) -> Vec<u16>;
+
+    fn pause(&self);
+}
+
+impl SharedHost for RefCell<&mut dyn Host> {
+    fn cores(&self) -> Vec<u16> {
+        let host = self.borrow();
+        host.core().into_iter().chain(host.locked_cores()).collect()
+    }
+
+    fn pause(&self) {
+        self.borrow_mut().pause();
+    }
+}
+
 /// The reason why a script must stop.
 #[derive(Clone, Copy)]
 pub(super) enum Stop {
@@ -49,10 +71,24 @@ pub(super) enum Stop {
 }
 
 impl<'r> Watch<'r> {
-    pub fn new(runs: &'r Runs, core: Option<u16>) -> Self {
-        let (started_ms, patience_ms, holds_all_cores, spent, first_cpu_ms, has_written, stop, run) = Default::default();
+    pub fn new(runs: &'r Runs, host: Option<&'r dyn SharedHost>) -> Self {
+        let (started_ms, patience_ms, may_restart, resumed_ms, spent, first_cpu_ms, has_written, stop, run) =
+            Default::default();
         let credit = Cell::new(CREDIT);
-        Self { runs, core, started_ms, patience_ms, holds_all_cores, spent, first_cpu_ms, credit, has_written, stop, run }
+        Self {
+            runs,
+            host,
+            started_ms,
+            patience_ms,
+            may_restart,
+            resumed_ms,
+            spent,
+            first_cpu_ms,
+            credit,
+            has_written,
+            stop,
+            run,
+        }
     }
 
     /// Watches the Lua code that `work` runs. `work` must catch Lua's errors.
@@ -97,11 +133,16 @@ impl<'r> Watch<'r> {
         let now_ms = self.runs.now_ms();
         let started_ms = self.started_ms.get().unwrap_or(now_ms);
         self.started_ms.set(Some(started_ms));
-        if self.holds_all_cores && !self.has_written() && now_ms - started_ms > ALL_CORES_MS_MAX {
+        if self.may_restart && !self.has_written() && now_ms - started_ms > RESTART_AFTER_MS {
             return self.end(Stop::ByHost);
         }
-        if let Some(ending) = self.runs.look(&mut self.run.borrow_mut(), self.core, self.has_written(), now_ms - started_ms) {
+        let cores = || self.host.map(SharedHost::cores).unwrap_or_default();
+        if let Some(ending) = self.runs.look(&mut self.run.borrow_mut(), cores, self.has_written(), now_ms - started_ms) {
             self.end(Stop::Ended(ending));
+        }
+        if now_ms >= self.resumed_ms.get().unwrap_or(started_ms) + PAUSE_EVERY_MS {
+            self.host.into_iter().for_each(SharedHost::pause);
+            self.resumed_ms.set(Some(self.runs.now_ms()));
         }
         if let Some(patience_ms) = self.patience_ms {
             let (looked_ms, mut spent_ms) = self.spent.get();
@@ -181,8 +222,10 @@ thread_local!(static CURRENT: Cell<*const Watch<'static>> = const { Cell::new(st
 /// The most clock time between two checks that counts against a host's timeout, in milliseconds. So a pause of the process
 /// aborts no script.
 const GAP_MS_MAX: u64 = 25;
-/// The longest time for which a script that has not written may hold all cores, in milliseconds.
-const ALL_CORES_MS_MAX: u64 = 1;
+/// The longest time for which a script that could start again elsewhere holds up other cores, in milliseconds.
+const RESTART_AFTER_MS: u64 = 1;
+/// The time between two pauses of a long script, in milliseconds.
+const PAUSE_EVERY_MS: u64 = 5;
 /// Steps between two checks.
 const CREDIT: usize = 4096;
 /// Bytes of a string that count as one step.

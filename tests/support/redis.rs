@@ -28,7 +28,7 @@ impl Redis {
         client.send(command);
         until(|| other.ask(&format!("CLIENT LIST ID {id}")).contains(" flags=b "));
         // One request behind it through the thread of waiters, and one through all cores: then all know of the wait.
-        other.ask("WATCH nothing; CLIENT LIST");
+        other.ask("MULTI; CONFIG GET port; EXEC; CLIENT LIST");
         client
     }
 

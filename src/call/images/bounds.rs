@@ -25,8 +25,12 @@ pub(crate) struct Growth {
 impl Growth {
     /// The growth by the commands in the bytes of a batch.
     pub fn of(registry: &Registry, batch: &[u8]) -> Self {
+        Self::of_calls(registry, batch::calls(batch))
+    }
+
+    pub fn of_calls<'a>(registry: &Registry, calls: impl Iterator<Item = (Call, &'a [u8])>) -> Self {
         let mut growth = Self::default();
-        for (call, words) in batch::calls(batch).filter(|(call, _)| Self::is_possible(registry, *call)) {
+        for (call, words) in calls.filter(|(call, _)| Self::is_possible(registry, *call)) {
             growth.add(call.database, words.len());
         }
         growth

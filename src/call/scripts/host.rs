@@ -25,10 +25,19 @@ pub trait Host {
         None
     }
 
-    /// Whether the script holds up the whole node. If it takes long before its first write, it fails with [`Fault::Busy`].
-    fn holds_all_cores(&self) -> bool {
+    /// The cores whose engines the script has locked.
+    fn locked_cores(&self) -> Vec<u16> {
+        Vec::new()
+    }
+
+    /// Whether the script can start again on a thread that holds up no core. If it takes long before its first write, it then fails with
+    /// [`Fault::Busy`].
+    fn may_restart(&self) -> bool {
         false
     }
+
+    /// Lets the locked cores serve their clients for a moment. Called every few milliseconds of a long script.
+    fn pause(&mut self) {}
 
     /// Has a command on keys executed elsewhere, and writes its answer, which may be an error. False leaves it to `execute`.
     ///

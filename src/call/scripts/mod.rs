@@ -77,30 +77,11 @@ pub(crate) struct Script {
     is_forgotten: AtomicBool,
     /// Its SHA was asked for since eviction last looked at it.
     is_used: AtomicBool,
-    /// The number of quick runs that it needs to count as quick.
-    quick_runs_due: AtomicU64,
 }
 
 impl Script {
     pub fn is_forgotten(&self) -> bool {
         self.is_forgotten.load(Relaxed)
-    }
-
-    /// Whether its record is good enough for all cores to wait for its next run.
-    pub fn is_quick(&self) -> bool {
-        self.quick_runs_due.load(Relaxed) == 0
-    }
-
-    /// Adds a run on several cores to that record. The longer a run takes, the more quick ones must make up for it.
-    pub fn note_run(&self, took_ns: u64) {
-        let due = self.quick_runs_due.load(Relaxed);
-        let next = match took_ns / QUICK_NS_MAX {
-            0 => due.saturating_sub(1),
-            multiple => due.max(multiple * QUICK_RUNS),
-        };
-        if next != due {
-            self.quick_runs_due.store(next, Relaxed);
-        }
     }
 }
 
@@ -145,12 +126,6 @@ impl Scripts {
     /// Which keys the script of a request reaches. `None` if the request will only be refused, as for an unknown SHA.
     pub(crate) fn reach(&self, registry: &Registry, words: &[&[u8]]) -> Option<Reach> {
         self.with(registry, Request::of(words).ok()?.source, |script| script.reach).ok()
-    }
-
-    /// The script that a command runs. `None` for other commands, and if the request will only be refused.
-    pub(crate) fn of_call(&self, registry: &Registry, call: Call, words: &[u8]) -> Option<Arc<Script>> {
-        registry.spec(call.number).filter(|spec| is_script(spec))?;
-        with_words(words, call.is_line, |words| self.with(registry, Request::of(words).ok()?.source, Arc::clone).ok())
     }
 
     /// Whether the script of a request is known and has the flag `no-writes`.
@@ -237,7 +212,7 @@ impl Scripts {
         let script = self.find(&sha).unwrap_or_else(|| {
             let (id, reach) = (NEXT_ID.fetch_add(1, Relaxed), Reach::of(registry, text));
             let (is_forgotten, is_used) = Default::default();
-            Arc::new(Script { sha, text: text.into(), reach, id, is_forgotten, is_used, quick_runs_due: QUICK_RUNS.into() })
+            Arc::new(Script { sha, text: text.into(), reach, id, is_forgotten, is_used })
         });
         let mut known = self.known();
         if let Some(script) = known.by_sha.get(&sha).cloned() {
@@ -343,10 +318,6 @@ fn cost_bytes(text: &[u8]) -> usize {
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// A run that takes less is quick, in nanoseconds. BullMQ's scripts take a tenth of it.
-const QUICK_NS_MAX: u64 = 1_000_000;
-/// Quick runs that a new script needs, and that make up for each `QUICK_NS_MAX` of a long run.
-const QUICK_RUNS: u64 = 16;
 /// Longest script. The lexer of Lua 5.1 overflows on texts of gigabytes (CVE-2025-46819).
 pub(crate) const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of all known scripts together.

@@ -38,7 +38,8 @@ pub(crate) struct Runs {
 /// One script that takes long.
 #[derive(Default)]
 pub(crate) struct Run {
-    core: Option<u16>,
+    /// The cores that it holds up.
+    cores: Vec<u16>,
     is_busy: AtomicBool,
     has_written: AtomicBool,
     /// By `SCRIPT KILL`, which holds only while the script has not written.
@@ -89,7 +90,7 @@ impl Runs {
 
     #[cold]
     fn is_among_busy(&self, core: u16) -> bool {
-        self.listed().iter().any(|run| run.core == Some(core) && run.is_busy.load(Relaxed))
+        self.listed().iter().any(|run| run.cores.contains(&core) && run.is_busy.load(Relaxed))
     }
 
     #[inline]
@@ -138,12 +139,19 @@ impl Runs {
     }
 
     /// Looks at a script that has run for so long. It is listed in `run` until `leave`.
-    pub fn look(&self, run: &mut Option<Arc<Run>>, core: Option<u16>, has_written: bool, elapsed_ms: u64) -> Option<Ending> {
+    pub fn look(
+        &self,
+        run: &mut Option<Arc<Run>>,
+        cores: impl FnOnce() -> Vec<u16>,
+        has_written: bool,
+        elapsed_ms: u64,
+    ) -> Option<Ending> {
         if elapsed_ms < LISTED_FROM_MS {
             return None;
         }
         let is_new = run.is_none();
-        let run = run.get_or_insert_with(|| Arc::new(Run { core, has_written: has_written.into(), ..Run::default() }));
+        let run =
+            run.get_or_insert_with(|| Arc::new(Run { cores: cores(), has_written: has_written.into(), ..Run::default() }));
         let is_past = |limit_ms: &AtomicU64| (1..=elapsed_ms).contains(&limit_ms.load(Relaxed));
         if is_past(&self.busy_ms) && !run.is_busy.swap(true, Relaxed) {
             self.busy_count.fetch_add(1, Relaxed);

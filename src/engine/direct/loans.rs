@@ -11,7 +11,7 @@
 
 use crate::command::{Call, Command, Verb};
 use crate::engine::Engine;
-use crate::key::KeyBuffer;
+use crate::key::{Key, KeyBuffer};
 
 /// The facts that the owner and its borrowers tell each other.
 #[derive(Default)]
@@ -31,10 +31,10 @@ pub(crate) struct LoanStart {
 
 /// Methods for the owner.
 impl Engine {
-    /// Whether other threads may use this engine: no reply waits for a disk, a ring or an upstream.
+    /// Whether other threads may use this engine: no reply waits for a disk, a ring or a write to an upstream.
     pub(crate) fn may_be_offered(&self) -> bool {
         self.options.replication.is_none()
-            && !(self.holds_answers() || self.near.is_on() || self.has_upstreams() || self.has_jobs_apart)
+            && !(self.holds_answers() || self.near.is_on() || self.has_jobs_apart)
             && self.unsaved.is_none()
             && self.evictions.is_none()
     }
@@ -75,17 +75,30 @@ impl Engine {
     pub(crate) fn is_brief(&self, command: &Command<'_>) -> bool {
         match &command.verb {
             Verb::Call(call) if call.is_unusual() || call.number == Call::EXEC => false,
+            _ if self.key_has_upstream(&command.key) => false,
             Verb::Call(call) if call.is_heavy => self.registry.is_proportional(call.number) && self.touches_little(command),
             _ => true,
         }
     }
 
     fn touches_little(&self, command: &Command<'_>) -> bool {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = command.key.decode(&mut buffer) else { return false };
-        let place = self.index.find(self.index.hash(&key), |location| self.log.record(location).key() == key.bytes);
-        let stored_bytes = place.map_or(0, |place| self.footprint_bytes(self.index.slot(place).location()));
-        stored_bytes + command.value.len() <= BRIEF_BYTES_MAX
+        let fits = |key: Key<'_>| self.stored_bytes(&key) + command.value.len() <= BRIEF_BYTES_MAX;
+        command.key.decode(&mut KeyBuffer::new()).is_some_and(fits)
+    }
+
+    /// The memory of a key's item; 0 if there is none.
+    pub(crate) fn bytes_of_name(&self, name: &[u8], database: u8) -> usize {
+        Key::in_database(name, database, &mut KeyBuffer::new()).map_or(0, |key| self.stored_bytes(&key))
+    }
+
+    fn stored_bytes(&self, key: &Key<'_>) -> usize {
+        let place = self.index.find(self.index.hash(key), |location| self.log.record(location).key() == key.bytes);
+        place.map_or(0, |place| self.footprint_bytes(self.index.slot(place).location()))
+    }
+
+    /// Keeps an owner that is about to sleep from doing so.
+    pub(crate) fn leave_turn(&mut self) {
+        self.direct.iter_mut().for_each(|direct| direct.owner.has_left_work = true);
     }
 
     /// Leaves the rest of a loan's work to the owner. Returns whether the owner must be woken for it.

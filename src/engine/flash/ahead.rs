@@ -7,9 +7,8 @@
 
 use super::access::{ColdItem, Fetch};
 use super::ask::Urgency;
-use super::calls::{Wanted, needs_values, with_bytes};
+use super::calls::{Wanted, with_bytes};
 use super::reads;
-use crate::call::scripts::Step;
 use crate::command::{Command, Store, StoreMode, Verb};
 use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
@@ -54,13 +53,9 @@ impl Engine {
         self.has_stubs() && matches!(command.verb, Verb::Get(_)) && is_cold()
     }
 
-    /// Whether a command of a script would make the core wait for the disk.
-    pub(crate) fn step_needs_disk(&self, step: &Step<'_>, database: u8) -> bool {
-        let mut is_cold = false;
-        if self.has_stubs() && needs_values(step.spec, step.words) {
-            step.each_key(|name| is_cold |= self.find_named_stub(name, database).is_some());
-        }
-        is_cold
+    /// Whether the value of a key lies only on flash.
+    pub(crate) fn is_name_cold(&self, name: &[u8], database: u8) -> bool {
+        self.has_stubs() && self.find_named_stub(name, database).is_some()
     }
 
     pub(super) fn find_named_stub(&self, name: &[u8], database: u8) -> Option<ColdItem> {

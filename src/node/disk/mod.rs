@@ -97,11 +97,6 @@ impl Persistence {
         self.published.node().settings.fsync
     }
 
-    /// As [`Settings::has_log`], without such a copy.
-    pub(in crate::node) fn has_log(&self) -> bool {
-        self.published.node().settings.has_log
-    }
-
     /// Begins an order. The keeper's thread calls `done` at its end.
     pub fn order(&self, order: Order, done: impl FnOnce(Result<(), String>) + Send + 'static) -> Result<(), Refused> {
         if self.tasks.is_none() {

@@ -20,7 +20,8 @@ use crate::node::control::Cores;
 use crate::routing::{Reader, Routes, Ticket};
 use crate::runtime::connection::redis::tracking::{self, NO_CLIENT};
 use crate::runtime::core::{Core, ToCore};
-use crate::runtime::shared::requests::{ChannelRequest, Tracking};
+use crate::runtime::shared::broker::Push;
+use crate::runtime::shared::requests::Tracking;
 
 /// The clients that want to hear.
 pub(crate) struct Trackers {
@@ -142,13 +143,15 @@ impl Trackers {
     }
 
     fn send(&self, reader: Reader, target: Option<Reader>, names: Option<Names>) {
-        let (hearer, is_redirected) = (target.unwrap_or(reader), target.is_some());
-        let order = move |core: &mut Core| {
-            if !core.tell_changes(hearer, names.as_deref(), is_redirected) && is_redirected {
-                core.context.tell_channels(Ticket::NOBODY, ChannelRequest::RedirectLost { reader });
-            }
-        };
-        self.cores.send(hearer.0.0.into(), ToCore::Run(Box::new(order)));
+        let (hearer, shared) = (target.unwrap_or(reader), &self.cores.shared);
+        if shared
+            .services
+            .channels
+            .broker
+            .push(hearer, Push::Invalidation { keys: names, redirected_from: target.map(|_| reader) })
+        {
+            shared.cores[usize::from(hearer.0.0)].ring_doorbell();
+        }
     }
 
     /// Tells a client that nobody hears for it any more.

@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
 use super::prefetch::Target;
+use super::redis::multi_core::Request;
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
 use super::{direct, flash, ordered, pins, upstream};
@@ -102,6 +103,15 @@ fn take_whole(
         Step::Control { control: Control::Together(Together::Exec { count, is_resp3, watches }), framing, .. } => {
             redis::execute_transaction(client, requester, (*count, *is_resp3, *watches), framing, context, output)
         }
+        Step::Control {
+            control: control @ Control::Together(Together::Watch { database, words, is_line }), framing, ..
+        } => {
+            let request = Request::Watch { database: *database, words, is_line: *is_line };
+            redis::watch(client, requester, (control, request), framing, context, output)
+        }
+        Step::Control { control: control @ Control::Together(Together::Unwatch), framing, .. } => {
+            redis::watch(client, requester, (control, Request::Unwatch), framing, context, output)
+        }
         Step::Control { control: Control::Server(question), framing, .. } => {
             redis::ask_server(client, requester, question, framing, context, output)
         }
@@ -164,7 +174,7 @@ pub(super) fn execute_routed(
         false if context.shard.engine.is_job_apart(command) && waits_for_job(client, requester, command, context) => {
             return Outcome::Blocked;
         }
-        false if context.shard.engine.has_upstreams() && is_wide(&command.verb) && framing.head.part().is_none() => {
+        false if context.shard.engine.meets_upstream(command) && is_wide(&command.verb) && framing.head.part().is_none() => {
             return execute_wide(client, requester, command, framing, context, output);
         }
         false => context.shard.route(command.key.hash),
@@ -187,7 +197,8 @@ pub(super) fn execute_at(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
-    let is_ordered = pipeline_order::applies(&framing.head, context);
+    let is_ordered = matches!(framing.head, Head::Resp(_))
+        && pipeline_order::applies(client, |engine| engine.meets_upstream(command), context);
     match place {
         Place::Core(core)
             if context.mesh.shared.services.scripts.runs.is_busy(core.0)
@@ -248,7 +259,8 @@ fn execute_here(
             context.commands.count(number, false);
             return Outcome::Done;
         }
-        if !client.input.starved_too_long(context.at) {
+        if !client.input.starved_too_long(context.at) && !context.mesh.shared.services.scripts.runs.is_busy(context.shard.id.0)
+        {
             return retry_overtaken(client, requester, command, framing, context, output);
         }
         client.answer(framing, command.key.bytes, &Reply::Error(context.starvation()), output);
@@ -379,7 +391,7 @@ fn wait_for_load(
     Some(Outcome::Done)
 }
 
-/// Executes a command on several keys of a lone node with upstreams. It stands in no key's queue, so it waits here for the requests before
+/// Executes a command on several keys of a lone node, one of which may have an upstream. It stands in no key's queue, so it waits here for the requests before
 /// it, which may stand in one. At the other core it would hold up all clients of this one. Others of its kind need no such wait.
 #[cold]
 fn execute_wide(
@@ -495,11 +507,6 @@ pub(super) fn ask_control(
 ) -> Outcome {
     if !client.replies.is_empty() {
         return Outcome::Blocked;
-    }
-    match control {
-        Control::Together(Together::Watch { .. }) => client.transaction.get_or_insert_default().watches = true,
-        Control::Together(Together::Unwatch) => client.transaction = None,
-        _ => {}
     }
     await_control(client, requester, control.into(), framing, context)
 }

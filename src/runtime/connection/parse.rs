@@ -20,7 +20,7 @@ use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
 use super::redis::txn::postponed;
-use super::redis::{self, all_cores, blocking, long_request, monitor, pipeline_order};
+use super::redis::{self, blocking, long_request, monitor, pipeline_order};
 use super::{Flow, bodies, fast_path, flash, http, users};
 use crate::buffer::Buffer;
 use crate::protocol::http::GivenUp;
@@ -60,8 +60,6 @@ pub(super) fn receive(
     consume(client, requester, fresh, context, output);
     if client.session.is_resp() {
         context.mesh.sequencer.has_redis_clients = true;
-    } else {
-        all_cores::note_other_protocol(context);
     }
     if client.replies.awaited_keys_count() > 0 || client.replies.is_midway {
         pipeline_order::end_receive(client, requester, context);

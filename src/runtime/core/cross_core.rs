@@ -50,6 +50,15 @@ impl Core {
     pub(crate) fn offering<R>(&mut self, call: impl FnOnce() -> R) -> R {
         self.context.mesh.access.offering(&mut self.context.shard.engine, call)
     }
+
+    /// Lends the engine to a core that waits for it. Between two connections.
+    #[inline]
+    pub(super) fn lend_if_asked(&mut self) {
+        if self.context.mesh.access.is_asked() {
+            self.context.tell_changes();
+            self.offering(|| ());
+        }
+    }
 }
 
 /// Messages from other cores.

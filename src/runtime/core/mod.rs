@@ -57,7 +57,7 @@ use self::upstream_writes::Saving;
 use super::connection::peer::{Peer, PeerSetup};
 use super::connection::redis::identity::Identity;
 use super::connection::redis::pubsub::Message;
-use super::connection::redis::pubsub::deliveries::{Deliveries, Delivery};
+use super::connection::redis::pubsub::deliveries::Deliveries;
 use super::connection::{Connection, Flow, State, redis, replies};
 use super::context::Context;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
@@ -65,7 +65,8 @@ pub use super::mesh::record::Handover;
 use super::mesh::record::ReplyBytes;
 use super::mesh::{ForeignPrefetch, Mesh, Outbox};
 use super::shared::Shared;
-use super::shared::requests::{ControlRequest, MembersRequest, Pause, Tracking};
+use super::shared::broker::{Delivery, Push};
+use super::shared::requests::{ChannelRequest, ControlRequest, MembersRequest, Pause, Tracking};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::OperationId;
@@ -308,7 +309,8 @@ impl Core {
     pub(crate) fn upkeep(&mut self) -> bool {
         let (now, engine) = (self.upkeep_time(), &mut self.context.shard.engine);
         let writes = engine.changes_count() - self.changes_count;
-        let has_more = (0..=(writes / WRITES_PER_TICK).min(TICKS_MAX)).all(|_| engine.tick(now, UPKEEP_BUDGET));
+        let has_more =
+            (0..=(writes / WRITES_PER_TICK).min(TICKS_MAX)).all(|_| !engine.is_frozen() && engine.tick(now, UPKEEP_BUDGET));
         self.changes_count = engine.changes_count();
         has_more
     }
@@ -379,6 +381,7 @@ impl Core {
                         self.learn_addresses();
                     }
                 }
+                self.lend_if_asked();
                 flow
             }
             None => Flow::Closing,
@@ -448,13 +451,14 @@ impl Core {
     /// Handles the control plane's messages. Returns whether there were any.
     pub fn pull_inbox(&mut self) -> bool {
         let mut any = self.deliveries.begin_turn();
-        while let Some(Delivery { id, generation, message }) = self.deliveries.pop() {
-            self.deliver_message(id, generation, &message);
-        }
-        // Later messages wait behind postponed deliveries, so that all keep their order and publishers feel the back-pressure.
-        while self.deliveries.is_empty()
-            && let Ok(message) = self.inbox.try_recv()
-        {
+        loop {
+            // The inbox is looked at first, so that messages and invalidations precede a reply that was sent after them.
+            let has_next = !self.inbox.is_empty();
+            any |= self.pull_mail();
+            // Later messages wait behind postponed deliveries, so that all keep their order and publishers feel the back-pressure.
+            // No task may see the middle of another core's script.
+            let may_take = has_next && self.deliveries.is_empty() && !self.context.shard.engine.is_frozen();
+            let Some(message) = may_take.then(|| self.inbox.try_recv().ok()).flatten() else { break };
             any = true;
             match message {
                 ToCore::Answer { ticket, bytes, close } => {
@@ -494,6 +498,41 @@ impl Core {
             }
         }
         any
+    }
+
+    /// Delivers the messages of channels, as far as this turn's budget lasts. Returns whether it has taken new ones.
+    #[inline]
+    fn pull_mail(&mut self) -> bool {
+        self.deliver_postponed();
+        let takes_mail = self.deliveries.is_empty() && self.has_mail();
+        if takes_mail {
+            self.deliveries.extend(self.context.mesh.shared.services.channels.broker.take_mail(self.context.shard.id));
+            self.deliver_postponed();
+        }
+        takes_mail
+    }
+
+    #[inline]
+    fn has_mail(&self) -> bool {
+        self.shared().services.channels.broker.has_mail(self.id())
+    }
+
+    #[inline]
+    fn deliver_postponed(&mut self) {
+        while let Some(Delivery { id, generation, push }) = self.deliveries.pop() {
+            match push {
+                Push::Message(message) => self.deliver_message(id, generation, &message),
+                Push::Reply { slot, bytes } => {
+                    self.place(Ticket { connection: id, generation, slot, descriptor: -1 }, ReplyBytes::Inline(&bytes));
+                }
+                Push::Invalidation { keys, redirected_from } => {
+                    let is_told = self.tell_changes((self.id(), id, generation), keys.as_deref(), redirected_from.is_some());
+                    if let Some(reader) = redirected_from.filter(|_| !is_told) {
+                        self.context.tell_channels(Ticket::NOBODY, ChannelRequest::RedirectLost { reader });
+                    }
+                }
+            }
+        }
     }
 
     /// Delivers a pub/sub message to a subscriber, if it is still connected.
@@ -604,7 +643,8 @@ impl Core {
         // If too much is parked, a queue's next request must wait as well, so it is no reason to spin.
         let has_records = if self.has_parked() { self.context.mesh.has_announced() } else { self.context.mesh.has_inbound() };
         has_records
-            || !self.inbox.is_empty()
+            || !(self.inbox.is_empty() || self.context.shard.engine.is_frozen())
+            || self.has_mail()
             || self.context.shard.engine.has_left_work()
             || self.has_news_of_sequencer()
             || self.context.mesh.must_catch_up()

@@ -18,15 +18,17 @@ use std::sync::{Arc, OnceLock};
 use arrayvec::ArrayVec;
 use crossbeam_channel::Sender;
 
+use super::engine_locks::Locks;
+use super::lead::Leading;
 use super::signals::CoreSet;
 use super::visits::{Offers, Visit, take_news};
+use crate::call::Event;
 use crate::cluster::coordinator::cross_core::{OtherCores, Standing};
 use crate::command::Item;
 use crate::engine::Engine;
 use crate::engine::direct::{self, Attempt, Exposed, Lookup, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
-use crate::protocol::Head;
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::shared::Shared;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl};
@@ -52,8 +54,13 @@ pub(crate) struct Access {
     reader: Reader,
     /// The reads of one command, from `finish_more` to `end_reads`.
     reads: Vec<Read>,
-    /// `None` unless the cores borrow each other's engines.
+    /// `None` before `open`.
     outbox: Option<Outbox>,
+    /// The cores borrow each other's engines.
+    borrows: bool,
+    leading: Leading,
+    /// The memory for the next reply of a request on locked engines.
+    pub reply: Vec<u8>,
     /// Cores whose engines need a turn after a loan.
     pub(super) to_wake: CoreSet,
     pub counts: AccessCounts,
@@ -126,6 +133,9 @@ impl Access {
             reader: Reader::default(),
             reads: Vec::new(),
             outbox: None,
+            borrows: false,
+            leading: Leading::default(),
+            reply: Vec::new(),
             to_wake: CoreSet::default(),
             counts: AccessCounts::default(),
         })
@@ -135,7 +145,19 @@ impl Access {
     pub fn open(&mut self, engine: &mut Engine, crossing: Crossing, outbox: Outbox) {
         if self.shards.len() > 1 && crossing != Crossing::Hop {
             self.shards[usize::from(self.id.0)].get_or_init(|| engine.expose());
-            self.outbox = (crossing == Crossing::Borrow).then_some(outbox);
+            self.borrows = crossing == Crossing::Borrow;
+        }
+        self.outbox = Some(outbox);
+    }
+
+    pub fn borrows(&self) -> bool {
+        self.borrows
+    }
+
+    /// Sends the news of this core's engine to the threads that tell clients. See `Engine::take_events_told` for `tells_of`.
+    pub fn tell_own_news(&self, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
+        if let Some(outbox) = &self.outbox {
+            outbox.tell_news(self.id, engine, tells_of);
         }
     }
 
@@ -147,11 +169,32 @@ impl Access {
     /// Runs a system call, during which others may borrow this core's engine.
     #[inline]
     pub fn offering<R>(&mut self, engine: &mut Engine, call: impl FnOnce() -> R) -> R {
-        if self.outbox.is_none() || !engine.may_be_offered() {
+        self.leading.resign(&self.engines.lead);
+        if !(self.borrows && (engine.may_be_offered() || engine.is_frozen())) {
             return call();
         }
         // SAFETY: only the one `Access` with this id offers here, and it is borrowed uniquely.
-        unsafe { self.engines.of(self.id).during(engine, call) }
+        unsafe { self.engines.of(self.id).during(engine, || self.engines.turnstile(self.id).answer_around(call)) }
+    }
+
+    /// Whether another core waits for this one's engine.
+    #[inline]
+    pub fn is_asked(&self) -> bool {
+        self.engines.turnstile(self.id).is_asked()
+    }
+
+    /// Runs `work` with the engines of these cores locked. `engine` is this core's own. `None` if an owner has not answered in time.
+    pub fn with_locks<R>(&mut self, engine: &mut Engine, cores: CoreSet, work: impl FnOnce(&mut Locks<'_>) -> R) -> Option<R> {
+        let Self { id, engines, outbox: Some(outbox), to_wake, leading, .. } = self else { return None };
+        let lock_and_work = || {
+            let mut locks = Locks::new(engines, outbox, *id, cores, to_wake);
+            let result = locks.acquire(leading).then(|| work(&mut locks));
+            drop(locks);
+            leading.end_request(&engines.lead);
+            result
+        };
+        // SAFETY: as in `offering`.
+        unsafe { engines.of(*id).during(engine, || engines.turnstile(*id).answer_around(lock_and_work)) }
     }
 
     /// See [`Reader::get`].
@@ -215,7 +258,7 @@ impl Access {
 
     #[inline(always)]
     fn begin_loan(&mut self, core: ShardId) -> Option<Borrowed<'_>> {
-        let (outbox, mut visit) = (self.outbox.as_ref()?, self.engines.begin(core)?);
+        let (outbox, mut visit) = (self.outbox.as_ref().filter(|_| self.borrows)?, self.engines.begin(core)?);
         visit.engine().may_be_borrowed().then(|| Borrowed { visit, core, outbox, to_wake: &mut self.to_wake })
     }
 
@@ -269,17 +312,22 @@ impl Borrowed<'_> {
     pub fn engine(&mut self) -> &mut Engine {
         self.visit.engine()
     }
+}
 
-    /// Sends the engine's news before the loan ends, so that the events of a key keep their order, and precede the writer's reply.
+impl Outbox {
+    /// Sends an engine's news. A borrower does so before its loan ends, so that the events of a key keep their order, and precede the
+    /// writer's reply.
     #[cold]
-    fn tell_news(&mut self) {
-        let Outbox { shared, channels, together } = self.outbox;
-        for control in take_news(self.visit.engine(), |_| true) {
-            let is_for_waiters = matches!(control, OwnedControl::Together(_));
-            let request =
-                ControlRequest { core: self.core, ticket: Ticket::NOBODY, control, framing: Head::Text(Default::default()) };
-            // The queues close only when the node ends.
-            if is_for_waiters { _ = together.send(request) } else { shared.services.channels.send(channels, request) }
+    pub(super) fn tell_news(&self, core: ShardId, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
+        take_news(engine, tells_of).into_iter().for_each(|control| self.send(core, control));
+    }
+
+    pub(super) fn send(&self, core: ShardId, control: OwnedControl) {
+        let request = ControlRequest::internal(core, Ticket::NOBODY, control);
+        match request.control {
+            // The queue closes only when the node ends.
+            OwnedControl::Together(_) => _ = self.together.send(request),
+            _ => self.shared.tell_channels(&self.channels, request),
         }
     }
 }
@@ -289,7 +337,7 @@ impl Drop for Borrowed<'_> {
     fn drop(&mut self) {
         self.engine().publish_writes();
         if self.engine().has_news() {
-            self.tell_news();
+            self.outbox.tell_news(self.core, self.visit.engine(), |_| true);
         }
         if self.visit.leave_work() {
             self.to_wake.insert(self.core.0.into());

@@ -18,6 +18,8 @@ use std::sync::atomic::Ordering;
 
 mod access;
 pub(crate) mod catch_up;
+mod engine_locks;
+mod lead;
 mod offer;
 pub(super) mod ordered;
 pub mod queue;
@@ -27,9 +29,9 @@ mod visits;
 
 pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Outbox, Probe, ReadsForPeers};
 use self::catch_up::CatchUp;
+pub(super) use self::engine_locks::Locks;
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;
-pub(super) use self::visits::take_news;
 pub(crate) use self::visits::{Offers, Visit};
 use crate::buffer::Buffer;
 use crate::command::Command;

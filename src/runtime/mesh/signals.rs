@@ -31,6 +31,18 @@ impl CoreSet {
         self.0 == [0; WORDS_COUNT]
     }
 
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.0.iter().map(|word| word.count_ones() as usize).sum()
+    }
+
+    /// The number of members below a core.
+    #[inline]
+    pub fn rank(&self, core: usize) -> usize {
+        let below: u32 = self.0[..core / 64].iter().map(|word| word.count_ones()).sum();
+        (below + (self.0[core / 64] & ((1 << (core % 64)) - 1)).count_ones()) as usize
+    }
+
     /// The members in ascending order.
     #[inline]
     pub fn members(self) -> impl Iterator<Item = usize> {

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
+use super::engine_locks::Turnstile;
+use super::lead::Lead;
 use super::offer::{Loan, Offer};
 use crate::call::Event;
 use crate::engine::Engine;
@@ -22,7 +24,17 @@ use crate::time::Timestamp;
 
 /// The place of each core's offer.
 #[derive(Clone)]
-pub(crate) struct Offers(Arc<[Padded<Offer<Engine>>]>);
+pub(crate) struct Offers {
+    places: Arc<[Place]>,
+    pub(super) lead: Arc<Lead>,
+}
+
+/// Borrowers write the offer all the time, and the owner reads the turnstile after each connection.
+#[derive(Default)]
+struct Place {
+    offer: Padded<Offer<Engine>>,
+    turnstile: Padded<Turnstile>,
+}
 
 /// A core's engine, until this is dropped.
 pub(crate) struct Visit<'a> {
@@ -32,19 +44,24 @@ pub(crate) struct Visit<'a> {
 
 impl Offers {
     pub(super) fn new(cores_count: usize) -> Self {
-        Self((0..cores_count).map(|_| Padded::default()).collect())
+        Self { places: (0..cores_count).map(|_| Place::default()).collect(), lead: Arc::default() }
     }
 
     #[inline]
     pub(super) fn of(&self, core: ShardId) -> &Offer<Engine> {
-        &self.0[usize::from(core.0)]
+        &self.places[usize::from(core.0)].offer
     }
 
-    /// The engine of a core, if it is offered and has no news that its owner must tell first.
+    #[inline]
+    pub(super) fn turnstile(&self, core: ShardId) -> &Turnstile {
+        &self.places[usize::from(core.0)].turnstile
+    }
+
+    /// The engine of a core, if it is offered and has no news that its owner must tell first. Only an owner ends the loads of locked keys.
     pub fn visit(&self, core: ShardId, now: Timestamp) -> Option<Visit<'_>> {
         let mut visit = self.begin(core)?;
         visit.loan.count_uses(now);
-        (!visit.loan.has_news()).then_some(visit)
+        (!(visit.loan.has_news() || visit.loan.is_frozen() || visit.loan.has_upstreams())).then_some(visit)
     }
 
     /// The engine of a core, if it is offered.
@@ -67,6 +84,11 @@ impl Visit<'_> {
         &mut self.loan
     }
 
+    #[inline]
+    pub(super) fn peek(&self) -> &Engine {
+        &self.loan
+    }
+
     /// Gives the engine back, which may have locked or unlocked keys. Returns whether its owner must take a turn.
     #[must_use]
     pub fn end(mut self) -> bool {
@@ -82,7 +104,7 @@ impl Visit<'_> {
 }
 
 /// Takes an engine's news, as requests to the threads that tell clients. See `Engine::take_events_told` for `tells_of`.
-pub(in crate::runtime) fn take_news(engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) -> ArrayVec<OwnedControl, 4> {
+pub(super) fn take_news(engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) -> ArrayVec<OwnedControl, 4> {
     let events = engine.take_events_told(tells_of).map(|events| ChannelRequest::Events { events });
     let changes = engine.take_changes().map(|changes| ChannelRequest::Changes { changes });
     let lost_reads = engine.take_lost_reads().then_some(ChannelRequest::Flushed);

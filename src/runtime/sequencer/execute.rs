@@ -9,7 +9,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
-use super::{Batch, Entry, Role, Use};
+use super::{Batch, Endpoint, Entry, Role, Use};
 use crate::buffer::Buffer;
 use crate::command::{Command, Reply};
 use crate::engine::{Engine, Gate, Prefetch};
@@ -17,7 +17,7 @@ use crate::metrics::Counters;
 use crate::protocol::fast_path;
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::connection::fast_execute;
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, Executor};
 use crate::runtime::core::Core;
 use crate::runtime::core::cross_core::Served;
 use crate::runtime::mesh::record::Request;
@@ -34,15 +34,18 @@ impl Core {
         }
         let has_submitted = self.has_staged() && self.submit_batches();
         let endpoint = &self.context.mesh.sequencer;
-        let (is_pending, stalled_count) = (endpoint.has_unstalled(), endpoint.stalled.requests_count());
+        let (is_pending, stalled_count) =
+            (endpoint.has_unstalled() && !self.context.shard.engine.is_frozen(), endpoint.stalled.requests_count());
         self.run_batches();
         has_returns || has_submitted || is_pending || self.context.mesh.sequencer.stalled.requests_count() != stalled_count
     }
 
     /// Whether `attend_sequencer` would find something new.
     pub(in crate::runtime) fn has_news_of_sequencer(&self) -> bool {
-        let endpoint = &self.context.mesh.sequencer;
-        endpoint.has_returns() || (endpoint.has_unstalled() && endpoint.running.is_empty()) || self.has_ready_batches()
+        let (endpoint, is_frozen) = (&self.context.mesh.sequencer, self.context.shard.engine.is_frozen());
+        endpoint.has_returns()
+            || (endpoint.has_unstalled() && endpoint.running.is_empty() && !is_frozen)
+            || self.has_ready_batches()
     }
 
     /// Whether a batch must be tried again soon.
@@ -96,6 +99,9 @@ impl Core {
 
     #[inline(never)]
     fn run_pending(&mut self) -> bool {
+        if self.context.shard.engine.is_frozen() {
+            return false;
+        }
         self.context.mesh.sequencer.take_submitted();
         self.context.shard.engine.count_uses(self.context.now);
         while let Some(mut batch) = self.context.mesh.sequencer.running.pop_front() {
@@ -191,48 +197,22 @@ impl Core {
         served
     }
 
-    /// Executes the batch just submitted to a core on that core's engine, which is cheaper than its wake-up.
+    /// Executes the batches of a core on that core's engine, which is cheaper than its wake-up.
     pub(super) fn borrow_or_wake(&mut self, target: usize) {
-        match self.run_on_borrowed(ShardId(target as u16)) {
-            Some(batch) => self.place_replies(batch),
-            None => self.context.mesh.wake_later(target),
+        let Context { mesh, shard, commands, now, protocol: options, .. } = &mut self.context;
+        let (core, mut count) = (ShardId(target as u16), 0);
+        if let Some(mut borrowed) = (!shard.observer.is_on()).then(|| mesh.access.borrow(core, *now)).flatten() {
+            let mut executor = Executor { counters: &mut shard.counters, commands, options, now: *now };
+            count = mesh.sequencer.execute_pending(core, borrowed.engine(), &mut executor);
         }
-    }
-
-    /// The finished batch; `None` if its core must execute it, or the rest of it.
-    fn run_on_borrowed(&mut self, target: ShardId) -> Option<Batch> {
-        let Self { context: Context { mesh, shard, commands, now, protocol: options, .. }, scratch, .. } = self;
-        let (sequencer, now) = (&mesh.sequencer.shared, *now);
-        let mut borrowed = (!shard.observer.is_on()).then(|| mesh.access.borrow(target, now))??;
-        let mut batch = sequencer.take_only(target, shard.id)?;
-        let is_short = batch.entries().len() <= BORROWED_COUNT_MAX;
-        while let Some(entry) = batch.entries().get(batch.done_count).filter(|_| is_short) {
-            let (engine, request) = (borrowed.engine(), batch.request(entry));
-            let command = &request.command;
-            // Only the owner can read the values of a whole transaction first, or defer a get.
-            if !engine.is_brief(command)
-                || (engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)))
-            {
-                break;
-            }
-            scratch.clear();
-            let admitted = batch.admitted_database(entry).map(|database| engine.begin_admitted(database));
-            let has_failed = execute_on(engine, batch.plain_request(entry), &request, now, &mut shard.counters, scratch);
-            admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
-            let Some(has_failed) = has_failed else { break };
-            commands.count(Context::number_in(options, &command.verb, &request.framing.head), has_failed);
-            batch.push_reply(entry.ticket, scratch, false);
-            batch.done_count += 1;
+        mesh.access.counts.borrowed += count as u64;
+        if mesh.sequencer.is_pending(core) {
+            mesh.wake_later(target);
         }
-        // Before the loan ends: the owner must find the batch in its queue, or finished.
-        if batch.done_count < batch.entries().len() {
-            sequencer.put_back(batch);
-            return None;
+        let own = self.id();
+        while let Some(batch) = self.context.mesh.sequencer.finished.pop_if(|batch| batch.source == own) {
+            self.place_replies(batch);
         }
-        sequencer.finish(&batch);
-        drop(borrowed);
-        mesh.access.counts.borrowed += batch.done_count as u64;
-        Some(batch)
     }
 
     #[inline(never)]
@@ -250,6 +230,62 @@ impl Core {
             false => self.place(ticket, bytes),
         });
         self.context.mesh.sequencer.recycle(Use::Sorted, batch);
+    }
+}
+
+impl Endpoint {
+    /// Executes the pending batches of a core on its borrowed engine, as far as they are short and their requests brief. Returns the
+    /// number of requests.
+    pub(in crate::runtime) fn execute_pending(
+        &mut self,
+        core: ShardId,
+        engine: &mut Engine,
+        executor: &mut Executor<'_>,
+    ) -> usize {
+        let mut count = 0;
+        while engine.may_be_borrowed()
+            && self.is_pending(core)
+            && let Some(mut batch) = self.shared.take_next(core)
+        {
+            let start = batch.done_count;
+            if count + batch.entries().len() - start <= BORROWED_COUNT_MAX {
+                executor.execute_brief(engine, &mut batch, &mut self.scratch);
+            }
+            count += batch.done_count - start;
+            // Before the loan ends: the owner must find the batch in its queue, or finished.
+            if batch.done_count < batch.entries().len() {
+                self.shared.put_back(batch);
+                break;
+            }
+            self.shared.finish(&batch);
+            self.finished.push(batch);
+        }
+        count
+    }
+}
+
+impl Executor<'_> {
+    /// Goes on with a batch, up to the first request that needs the owner.
+    fn execute_brief(&mut self, engine: &mut Engine, batch: &mut Batch, scratch: &mut Buffer) {
+        while let Some(entry) = batch.entries().get(batch.done_count) {
+            let request = batch.request(entry);
+            let command = &request.command;
+            // Only the owner can read the values of a whole transaction first, or defer a get.
+            if !engine.is_brief(command)
+                || (engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)))
+            {
+                break;
+            }
+            scratch.clear();
+            engine.set_writer(entry.ticket.descriptor);
+            let admitted = batch.admitted_database(entry).map(|database| engine.begin_admitted(database));
+            let has_failed = execute_on(engine, batch.plain_request(entry), &request, self.now, self.counters, scratch);
+            admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
+            let Some(has_failed) = has_failed else { break };
+            self.commands.count(Context::number_in(self.options, &command.verb, &request.framing.head), has_failed);
+            batch.push_reply(entry.ticket, scratch, false);
+            batch.done_count += 1;
+        }
     }
 }
 
@@ -275,5 +311,5 @@ fn execute_on(
     Some(reply.is_error())
 }
 
-/// The longest batch that runs on a borrowed engine: about ten microseconds. A longer one is worth a wake-up.
+/// The most requests of batches in one loan: about ten microseconds. More are worth a wake-up.
 const BORROWED_COUNT_MAX: usize = 64;

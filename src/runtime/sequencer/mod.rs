@@ -36,6 +36,7 @@ use self::stalled::Stalled;
 use super::core::Core;
 use super::core::disk::epochs::Epochs;
 use super::shared::CoreState;
+use crate::buffer::Buffer;
 use crate::engine::Engine;
 use crate::routing::ShardId;
 use crate::sync::lock;
@@ -103,6 +104,8 @@ pub(crate) struct Endpoint {
     stalled: Stalled,
     /// Batches of other cores that go back at the end of the turn.
     finished: Vec<Batch>,
+    /// The reply to a request on a borrowed engine.
+    scratch: Buffer,
     /// Empty batches by their `Use`: those of connections would all grow to the length of the sorted ones.
     spare: [Vec<Batch>; 2],
     spare_bytes: usize,
@@ -185,14 +188,14 @@ impl Sequencer {
         }
     }
 
-    /// Takes the batch of `source` out of a core's queue, if that core has no other. The caller has the core's engine.
-    fn take_only(&self, target: ShardId, source: ShardId) -> Option<Batch> {
+    /// Takes the next batch of requests out of a core's queue, unless that core has begun another. The caller has the core's engine.
+    fn take_next(&self, target: ShardId) -> Option<Batch> {
         let submitted = &mut lock(&self.queues)[usize::from(target.0)].submitted;
-        let is_only = self.signals(target).pending_count.load(Relaxed) == 1 && submitted.front()?.source == source;
-        is_only.then(|| submitted.pop_front())?
+        let is_next = self.signals(target).pending_count.load(Relaxed) as usize == submitted.len();
+        submitted.pop_front_if(|batch| is_next && batch.task.is_none() && batch.lock.is_none())
     }
 
-    /// The way back from `take_only`, for a batch that is not finished.
+    /// The way back from `take_next`, for a batch that is not finished.
     fn put_back(&self, batch: Batch) {
         lock(&self.queues)[usize::from(batch.target.0)].submitted.push_front(batch);
     }
@@ -222,6 +225,7 @@ impl Endpoint {
             running,
             stalled: Stalled::default(),
             finished,
+            scratch: Buffer::default(),
             spare,
             spare_bytes: 0,
             spare_bytes_max: 0,

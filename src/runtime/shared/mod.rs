@@ -10,12 +10,14 @@
 //! | `stats`, `disk_watermarks` | each core's published statistics; its durable log position |
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
-//! | `pubsub_queue`, `monitors` | the bound of the pub/sub thread's queue; the clients of `MONITOR` |
+//! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
+//! | `watches` | the keys that connections watch |
 //! | `sequencer_faults` | injected faults, for tests |
 //!
 //! Lives here: [`Shared`], and the sleep state of each core. Not here: the queues between cores (`mesh`).
 
 pub(crate) mod backend;
+pub(crate) mod broker;
 pub(super) mod disk_watermarks;
 pub(super) mod monitors;
 pub(crate) mod outages;
@@ -28,6 +30,7 @@ pub(crate) mod settings;
 pub(crate) mod stats;
 pub(super) mod steering;
 pub(crate) mod users;
+pub(crate) mod watches;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 

@@ -1,4 +1,7 @@
-//! Bounds the queue to the pub/sub thread in bytes, and sheds load when it is full.
+//! Orders the requests about channels, bounds their memory, and sheds load when it is full.
+//!
+//! On a standalone node, the sender of a subscription, a message or an event passes it to the `broker` itself. The pub/sub thread gets
+//! the requests that may wait, such as invalidations and the messages of a ring, and all that follow while it has one.
 //!
 //! ```text
 //!   while it is full:  PUBLISH, SUBSCRIBE          the client waits
@@ -8,14 +11,16 @@
 //!   while it is half full:  lines of MONITOR       are dropped and counted, so that they never make a publisher wait
 //! ```
 //!
-//! Lives here: the bound, and the statistics of that thread. Not here: the thread (`node::redis::pubsub`).
+//! Lives here: this choice, the bound, and the statistics of that thread. Not here: the thread (`node::redis::pubsub`).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use crossbeam_channel::Sender;
 
+use super::Shared;
+use super::broker::{Broker, Publication};
 use super::monitors::Monitors;
 use super::requests::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::call::monitor;
@@ -23,7 +28,9 @@ use crate::call::monitor;
 /// The size and the drop counters of the queue, shared by all threads of a node.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelQueue {
+    /// Of the requests that the thread has not finished.
     bytes: AtomicUsize,
+    pub broker: Broker,
     /// An invalidation of all keys is queued in place of dropped ones.
     invalidates_all: AtomicBool,
     /// Events, and messages published within transactions, that were dropped because the queue was full.
@@ -36,14 +43,18 @@ pub(crate) struct ChannelQueue {
 impl ChannelQueue {
     /// Whether senders that can wait must do so.
     pub fn is_full(&self) -> bool {
-        self.bytes.load(Relaxed) >= QUEUE_BYTES_MAX
+        self.all_bytes() >= QUEUE_BYTES_MAX
     }
 
-    /// Queues a request, or sheds it as the head of this file tells.
+    fn all_bytes(&self) -> usize {
+        self.bytes.load(Relaxed) + self.broker.bytes()
+    }
+
+    /// Queues a request for the thread, or sheds it as the head of this file tells.
     pub fn send(&self, sender: &Sender<ControlRequest>, mut envelope: ControlRequest) {
         let OwnedControl::Channels(request) = &mut envelope.control else { return };
         if let ChannelRequest::Events { events } = request
-            && self.bytes.load(Relaxed) >= QUEUE_BYTES_MAX / 2
+            && self.all_bytes() >= QUEUE_BYTES_MAX / 2
         {
             let dropped_count = events.extract_if(.., |event| monitor::is_line(event)).count();
             self.monitors.lines_dropped.fetch_add(dropped_count as u64, Relaxed);
@@ -69,14 +80,47 @@ impl ChannelQueue {
         _ = sender.send(envelope);
     }
 
-    /// Subtracts a request from the queue's size, before the request is handled.
-    pub fn take(&self, request: &ChannelRequest) {
+    /// Lets the thread handle a request, which counts as queued until then.
+    pub fn take(&self, request: ChannelRequest, handle: impl FnOnce(ChannelRequest)) {
         if matches!(request, ChannelRequest::Flushed) {
             self.invalidates_all.store(false, SeqCst);
         }
+        let taken = bytes_of(&request);
+        handle(request);
         // Saturating: the sender is public, so a request may have bypassed `send`.
-        let taken = bytes_of(request);
-        _ = self.bytes.fetch_update(Relaxed, Relaxed, |bytes| Some(bytes.saturating_sub(taken)));
+        _ = self.bytes.fetch_update(Release, Relaxed, |bytes| Some(bytes.saturating_sub(taken)));
+    }
+}
+
+impl Shared {
+    /// The broker, unless the pub/sub thread has an earlier request, or must pass messages on to other nodes.
+    pub(in crate::runtime) fn free_broker(&self) -> Option<&Broker> {
+        let queue = &self.services.channels;
+        (self.services.is_standalone() && queue.bytes.load(Acquire) == 0).then_some(&queue.broker)
+    }
+
+    /// Handles a request about channels at once, or queues it for the thread.
+    pub(crate) fn tell_channels(&self, sender: &Sender<ControlRequest>, envelope: ControlRequest) {
+        let (queue, client) =
+            (&self.services.channels, (envelope.core, envelope.ticket.connection, envelope.ticket.generation));
+        let (Some(broker), OwnedControl::Channels(request)) = (self.free_broker(), &envelope.control) else {
+            return queue.send(sender, envelope);
+        };
+        match request {
+            ChannelRequest::Listen { kind, name } => broker.change(*kind, name.clone(), client, true),
+            ChannelRequest::Ignore { kind, name } => broker.change(*kind, name.clone(), client, false),
+            ChannelRequest::Events { events } if !(queue.is_full() || events.iter().any(monitor::is_line)) => {
+                let mut to_wake = Vec::new();
+                for event in events {
+                    match Publication::of_event(event) {
+                        Some(publication) => _ = broker.publish(&publication, &mut to_wake),
+                        None => broker.notify(event, &mut to_wake),
+                    }
+                }
+                to_wake.into_iter().for_each(|core| self.cores[usize::from(core.0)].ring_doorbell());
+            }
+            _ => queue.send(sender, envelope),
+        }
     }
 }
 
@@ -103,7 +147,6 @@ const QUEUE_BYTES_MAX: usize = 16 << 20;
 mod tests {
     use super::*;
     use crate::call::Event;
-    use crate::protocol::Head;
     use crate::routing::{ShardId, Ticket};
 
     /// Symptom: memory grew without a bound while writes outran the pub/sub thread. Cause: its queue had none. Cure: a full queue
@@ -112,8 +155,7 @@ mod tests {
     fn a_full_queue_drops_events_and_never_leaves_a_tracked_key_valid() {
         let (queue, (sender, receiver)) = (ChannelQueue::default(), crossbeam_channel::unbounded());
         let send = |request| {
-            let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
-            queue.send(&sender, ControlRequest { core: ShardId(0), ticket: Ticket::NOBODY, control, framing });
+            queue.send(&sender, ControlRequest::internal(ShardId(0), Ticket::NOBODY, OwnedControl::Channels(request)))
         };
         let event = Event { class: b'$', name: "set", database: 0, key: vec![0; QUEUE_BYTES_MAX / 4].into() };
         for round in 1..=2 {
@@ -123,7 +165,7 @@ mod tests {
             assert!(queued[4..] == [OwnedControl::Channels(ChannelRequest::Flushed)]);
             for control in &queued {
                 let OwnedControl::Channels(request) = control else { unreachable!("nothing else was sent") };
-                queue.take(request);
+                queue.take(request.clone(), drop);
             }
             assert_eq!((queue.bytes.load(Relaxed), queue.events_dropped.load(Relaxed)), (0, round));
         }

@@ -27,6 +27,13 @@ pub struct ControlRequest {
     pub framing: Head,
 }
 
+impl ControlRequest {
+    /// A request whose reply, if it has one, is not encoded for a client's protocol.
+    pub(crate) fn internal(core: ShardId, ticket: Ticket, control: OwnedControl) -> Self {
+        Self { core, ticket, control, framing: Head::Text(Default::default()) }
+    }
+}
+
 /// A request about the ring from another node or an operator, for the control plane.
 pub struct MembersRequest {
     /// The core that received the request.

@@ -141,8 +141,7 @@ pub struct Services {
     pub(crate) awaited_keys_count: AtomicUsize,
     /// The number of those keys that are the stream of a blocked consumer.
     pub(crate) consumed_keys_count: AtomicUsize,
-    /// The second of the cores' clock until which memcached or HTTP clients count as active.
-    pub(crate) other_protocols_until_s: AtomicU32,
+    pub(crate) watches: super::watches::Watches,
     /// The number of clients that are blocked in `BLMOVE` or `BRPOPLPUSH`.
     pub(crate) blocked_moves_count: AtomicUsize,
     /// The number of blocked clients that have gone, and whose withdrawal the transaction thread has not handled yet.
@@ -227,7 +226,7 @@ impl Services {
             users,
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
-            other_protocols_until_s: AtomicU32::new(0),
+            watches: Default::default(),
             blocked_moves_count: AtomicUsize::new(0),
             withdrawals_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
@@ -337,6 +336,10 @@ impl Services {
             return Some(ServiceId::Clients);
         }
         (self.has_nodes.load(Acquire) && self.unproven.enter()).then_some(ServiceId::Unproven)
+    }
+
+    pub(super) fn is_standalone(&self) -> bool {
+        !self.has_nodes.load(Acquire)
     }
 
     /// Notes that this node is in a ring from now on.

@@ -149,18 +149,6 @@ fn promtool_is_not_left_out_in_silence() {
     skip::fails_without("admin::promtool_finds_nothing_wrong_with_the_metrics", "promtool is not installed");
 }
 
-/// Wake-ups of a thread so far, by the kernel's count of the times that it slept.
-fn sleeps(server: &Node, thread: &str) -> u64 {
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
-    let count = |folder: std::path::PathBuf| {
-        let name = std::fs::read_to_string(folder.join("comm")).ok()?;
-        let status = std::fs::read_to_string(folder.join("status")).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
-        (name.trim() == thread).then(|| line.trim().parse::<u64>().unwrap())
-    };
-    tasks.filter_map(|task| count(task.ok()?.path())).sum()
-}
-
 #[test]
 #[ignore = "slow"]
 fn a_scrape_wakes_no_core_and_an_idle_listener_wakes_only_for_its_history() {
@@ -168,21 +156,21 @@ fn a_scrape_wakes_no_core_and_an_idle_listener_wakes_only_for_its_history() {
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     // Until it is parked.
     std::thread::sleep(Duration::from_secs(1));
-    let (started, before) = (Instant::now(), sleeps(&server, "pbcache-0"));
+    let (started, before) = (Instant::now(), server.sleeps_count("pbcache-0"));
     let scrapes = 200;
     for _ in 0..scrapes {
         assert_eq!(get(port, "/metrics").status, 200);
     }
-    let (seconds, woken) = (started.elapsed().as_secs_f64(), sleeps(&server, "pbcache-0") - before);
+    let (seconds, woken) = (started.elapsed().as_secs_f64(), server.sleeps_count("pbcache-0") - before);
     // It looks around once a second by itself, with a few sleeps each time.
     assert!(
         (woken as f64) < 20.0 + 10.0 * seconds && woken < scrapes / 2,
         "{woken} wake-ups in {seconds} s of {scrapes} scrapes"
     );
     std::thread::sleep(Duration::from_millis(300));
-    let (started, before) = (Instant::now(), sleeps(&server, "pbcache-admin"));
+    let (started, before) = (Instant::now(), server.sleeps_count("pbcache-admin"));
     std::thread::sleep(Duration::from_secs(3));
-    let woken = sleeps(&server, "pbcache-admin") - before;
+    let woken = server.sleeps_count("pbcache-admin") - before;
     // A timer of 10 s passes three levels of tokio's wheel.
     assert!(woken <= 3 * (1 + started.elapsed().as_secs() / 10), "{woken} wake-ups while nobody is connected");
 }

@@ -108,10 +108,23 @@ fn info_counts_each_read_and_each_command() {
     }
 }
 
+#[test]
+fn a_slow_script_or_transaction_on_several_cores_is_logged_once() {
+    let server = Node::start(&["--cores", "4"]);
+    let mut client = connect(&server);
+    let script = "redis.call('del', 'k' .. 0) local start = os.clock() while os.clock() - start < 0.05 do end return 1";
+    assert_eq!(client.call(&["EVAL", script, "0"]), "1");
+    assert_eq!(client.ask("SLOWLOG GET").matches("EVAL redis.call('del'").count(), 1);
+    client.ask("MULTI; INCR a");
+    client.call(&["EVAL", script, "0"]);
+    assert_eq!(client.ask("EXEC"), "1 1");
+    assert_eq!(client.ask("SLOWLOG GET").matches("EXEC incr eval").count(), 1);
+}
+
 /// Symptom: `SLOWLOG` lacked the slowest commands, and `commandstats` gave them microseconds. Cause: only the cores timed theirs.
 #[test]
 fn the_commands_of_other_threads_are_timed() {
-    let server = Node::start(&["--cores", "4"]);
+    let server = Node::start(&["--cores", "4", "--crossing", "read"]);
     let mut client = connect(&server);
     let script = "local start = os.clock() while os.clock() - start < 0.05 do end return redis.call('exists', unpack(KEYS))";
     assert_eq!(client.call(&["EVAL", script, "6", "a", "b", "c", "d", "e", "f"]), "0");

@@ -154,6 +154,18 @@ impl Node {
         self.child.id() as i32
     }
 
+    /// How often the threads of this name, cut to 15 bytes, have gone to sleep.
+    pub fn sleeps_count(&self, thread: &str) -> u64 {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
+        let count = |folder: std::path::PathBuf| {
+            let name = std::fs::read_to_string(folder.join("comm")).ok()?;
+            let status = std::fs::read_to_string(folder.join("status")).ok()?;
+            let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+            (name.trim() == thread).then(|| line.trim().parse::<u64>().unwrap())
+        };
+        tasks.filter_map(|task| count(task.ok()?.path())).reduce(|all, count| all + count).expect("a thread of this name")
+    }
+
     pub fn is_running(&mut self) -> bool {
         self.child.is_running()
     }

@@ -1,4 +1,4 @@
-//! Runs one command of a script on several engines at once, because its keys lie on several cores.
+//! Runs one command on several engines at once, because its keys lie on several cores.
 //!
 //! ```text
 //!   RPOPLPUSH a b --> Across --a--> engine of core 2
@@ -7,8 +7,8 @@
 //!
 //! All engines may exceed their memory limit meanwhile, so that no write fails after one on another engine has succeeded.
 //!
-//! Lives here: passing each access on to the engine of its key. Not here: getting hold of the engines
-//! (`node::redis::txn::scripts::in_place`, `all_engines`), the checks before a script's command (`scripts`).
+//! Lives here: passing each access on to the engine of its key. Not here: the whole request (`locked`), the checks before a
+//! command (`scripts`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use crate::engine::Engine;
 use crate::time::Timestamp;
 
 /// The engines that own the keys of one command.
-pub(crate) struct Owners<'a> {
+pub(super) struct Owners<'a, 'e> {
     /// The engine of the command's first key comes first.
-    pub engines: ArrayVec<&'a mut Engine, OWNERS_MAX>,
+    pub engines: &'a mut [&'e mut Engine],
     /// Returns the index of a key's engine.
     pub index_of: &'a dyn Fn(&[u8]) -> usize,
 }
@@ -37,18 +37,8 @@ struct Across<'a, 'e> {
     index_of: &'a dyn Fn(&[u8]) -> usize,
 }
 
-impl Owners<'_> {
-    /// Whether these engines can execute a command now, without waiting for a value on flash.
-    pub fn take(&mut self, step: &Step<'_>, database: u8) -> bool {
-        match self.engines.as_mut_slice() {
-            [engine] => engine.takes_steps(database) && !engine.step_needs_disk(step, database),
-            // A structure cannot move between two engines in one step, and a copy of it would take long.
-            _ if step.spec.name.starts_with("rename") => false,
-            engines => engines.iter().all(|engine| engine.takes_steps(database) && !engine.has_stubs()),
-        }
-    }
-
-    /// Executes a command for the client whose descriptor is `writer`. No other command may reach its keys until the script ends.
+impl Owners<'_, '_> {
+    /// Executes a command for the client whose descriptor is `writer`.
     pub fn run(
         &mut self,
         step: &Step<'_>,
@@ -57,26 +47,28 @@ impl Owners<'_> {
         now: Timestamp,
         run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
     ) -> Result<Done, Fault> {
-        let (first, others) = self.engines.split_first_mut().expect("a command with a key");
-        if others.is_empty() {
+        let (first, engines) = self.engines.split_first_mut().expect("a command with a key");
+        if engines.is_empty() {
             return first.run_step(step, database, writer, now, run);
         }
         if step.spec.flags & flag::DENYOOM != 0 && !first.may_overdraw(database) {
             return Err(Fault::Full);
         }
-        let mut others: ArrayVec<Here<'_>, OWNERS_MAX> =
-            others.iter_mut().map(|engine| Here { is_scripted: true, ..Here::new(engine, database, now) }).collect();
+        engines.iter_mut().filter(|engine| engine.has_stubs()).try_for_each(|engine| engine.load_for_step(step, database))?;
+        let mut others = ArrayVec::<Here<'_>, OWNERS_MAX>::new();
+        others.extend(engines.iter_mut().map(|engine| Here { is_scripted: true, ..Here::new(engine, database, now) }));
         for Here { engine, .. } in &mut others {
             engine.advance(now);
             engine.set_writer(writer);
             engine.begin_overdraft();
         }
         let mut run = |first: &mut dyn Keys| run(&mut Across { first, others: &mut others, index_of: self.index_of });
-        let done = first.overdraw(|first| first.run_step(step, database, writer, now, &mut run));
+        let mut done = first.overdraw(|first| first.run_step(step, database, writer, now, &mut run));
         for Here { engine, .. } in &mut others {
             engine.end_overdraft();
             engine.set_writer(-1);
             engine.trim_joined();
+            done = engine.take_unreadable().and(done);
         }
         done
     }
@@ -194,5 +186,5 @@ impl Keys for Across<'_, '_> {
     }
 }
 
-/// The most engines of one command. One with keys on more cores runs on copies.
-pub(crate) const OWNERS_MAX: usize = 16;
+/// The most engines of one request. One with keys on more cores runs on copies.
+pub(crate) const OWNERS_MAX: usize = 64;

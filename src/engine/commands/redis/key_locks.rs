@@ -27,6 +27,8 @@ pub(in crate::engine) struct Lent {
     claims: HashMap<u64, Claim, ahash::RandomState>,
     /// Number of keys locked by commands, by database id.
     loans_counts: BTreeMap<u8, u32>,
+    /// All keys are locked: see `Engine::freeze`.
+    is_frozen: bool,
 }
 
 #[derive(Default, PartialEq)]
@@ -58,7 +60,7 @@ impl Lent {
 
     #[cold]
     fn has_claim(&self, key: &Key<'_>) -> bool {
-        self.claims.contains_key(&key.whole_hash())
+        self.is_frozen || self.claims.contains_key(&key.whole_hash())
     }
 
     /// Whether a command has locked a key of the database with this id.
@@ -95,15 +97,50 @@ impl Lent {
 
 impl Engine {
     /// Locks a key by its whole hash: commands on it wait until each call is matched by an `end_reservation`.
-    pub(crate) fn reserve(&mut self, hash: u64, database: u8) {
+    fn reserve(&mut self, hash: u64, database: u8) {
         self.close_gate();
         self.lent.claims.entry(hash).or_default().loans += 1;
         *self.lent.loans_counts.entry(database).or_default() += 1;
     }
 
-    pub(crate) fn end_reservation(&mut self, hash: u64, database: u8) {
+    fn end_reservation(&mut self, hash: u64, database: u8) {
         self.lent.reduce(hash, |claim| claim.loans = claim.loans.saturating_sub(1));
         self.lent.loans_counts.entry(database).and_modify(|count| *count = count.saturating_sub(1));
+    }
+
+    /// Locks all keys until `thaw`, so that the owner can take turns in the middle of another core's script.
+    pub(crate) fn freeze(&mut self) {
+        self.close_gate();
+        // The usual paths ask only whether any key is locked.
+        if !std::mem::replace(&mut self.lent.is_frozen, true) {
+            self.lent.claims.entry(0).or_default().loans += 1;
+        }
+    }
+
+    pub(crate) fn thaw(&mut self) {
+        if std::mem::take(&mut self.lent.is_frozen) {
+            self.lent.reduce(0, |claim| claim.loans -= 1);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.lent.is_frozen
+    }
+
+    pub(crate) fn has_locked_keys(&self) -> bool {
+        !self.lent.is_empty()
+    }
+
+    /// See [`Lent::has_loans_in`].
+    pub(crate) fn has_loans_in(&self, place: u8) -> bool {
+        self.lent.has_loans_in(place)
+    }
+
+    /// Whether commands on a key must wait, by the hash of the whole key.
+    pub(crate) fn is_key_locked(&self, hash: u64) -> bool {
+        let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));
+        self.lent.claims.get(&hash).is_some_and(is_binding)
     }
 
     /// Locks a key, and gives its value to a command on several cores. Every other command on the key waits until `take_back`.
@@ -209,9 +246,8 @@ impl Engine {
     /// Whether a command must wait, because one of its keys is locked.
     #[cold]
     pub(crate) fn is_lent(&self, command: &Command<'_>) -> bool {
-        let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));
-        let mut is_lent = false;
-        self.each_hash(command, |hash| is_lent |= self.lent.claims.get(&hash).is_some_and(is_binding));
+        let mut is_lent = self.lent.is_frozen;
+        self.each_hash(command, |hash| is_lent |= self.is_key_locked(hash));
         is_lent || self.may_reach_loan(command)
     }
 
@@ -246,12 +282,17 @@ impl Engine {
 
     /// Visits the whole hash of every key that a command or a transaction names.
     pub(crate) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
+        self.each_key(command, |key| visit(key.whole_hash()));
+    }
+
+    /// Visits every key that a command or a transaction names.
+    pub(in crate::engine) fn each_key(&self, command: &Command<'_>, mut visit: impl FnMut(&Key<'_>)) {
         if wide_call(command).is_none() {
-            return visit(command.key.whole_hash());
+            return visit(&command.key);
         }
         has_wide_call(command, |(call, words)| {
             _ = batch::each_key(self.registry, call, words, |database, name| {
-                Key::named(name, database).iter().for_each(|key| visit(key.whole_hash()));
+                Key::named(name, database).iter().for_each(&mut visit);
             });
             false
         });

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Submodules: `located` finds items, `admission` runs transactions, `scripts` hosts scripts, and `script_keys` records their keys.
-//! `across` runs a script's command on several engines, and `all_engines` a whole script.
+//! `across` runs one command on several engines, and `locked` a whole request.
 //! `key_locks` locks keys, `blocking` reports keys to blocked clients, `ordered` bounds the requests of ordered databases,
 //! `jobs` supports job threads, and `losers` reaches the losers of conflicts.
 //!
@@ -34,19 +34,20 @@ use crate::time::{Expiry, Timestamp};
 
 mod across;
 mod admission;
-mod all_engines;
 mod blocking;
 mod jobs;
 mod key_locks;
 mod located;
+mod locked;
 mod losers;
 pub(crate) mod ordered;
 pub(crate) mod script_keys;
 mod scripts;
 
-pub(crate) use self::across::{OWNERS_MAX, Owners};
-pub(crate) use self::all_engines::{AllEngines, Ran};
+pub(crate) use self::across::OWNERS_MAX;
+use self::across::Owners;
 pub(in crate::engine) use self::key_locks::Lent;
+pub(crate) use self::locked::{EngineSet, LockedRun, Origin, Ran};
 pub(in crate::engine) use located::Located;
 
 /// The keys of this engine, in one database.

@@ -23,14 +23,7 @@ impl Engine {
         self.scripts = scripts;
     }
 
-    /// Whether a script on another thread may run its commands here one by one, while the core takes turns between them. It may
-    /// not if such a turn could write a part of the script to the disk log, or evict a key that the script has read.
-    pub(super) fn takes_steps(&self, database: u8) -> bool {
-        let has_room = self.arena.used_bytes() + self.overdraft_bytes_max() <= self.arena.limit_bytes();
-        has_room && !self.has_journal() && !self.bounds(database).is_tight
-    }
-
-    /// Executes one such command for the client whose descriptor is `writer`.
+    /// Executes one command of a request on several engines, for the client whose descriptor is `writer`.
     pub(super) fn run_step(
         &mut self,
         step: &Step<'_>,

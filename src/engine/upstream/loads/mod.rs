@@ -20,8 +20,9 @@
 //! One load a key follows groupcache's `singleflight`; the two stale times follow RFC 5861.
 
 use crate::call::{Deadline, Kind};
+use crate::command::Command;
 use crate::engine::Engine;
-use crate::key::database_of;
+use crate::key::{Key, KeyBuffer, database_of};
 use crate::time::Monotonic;
 use crate::upstream::Rules;
 
@@ -201,6 +202,28 @@ impl Engine {
     #[inline(always)]
     pub(crate) fn has_upstreams(&self) -> bool {
         self.loads.is_some()
+    }
+
+    /// Whether a client's key has an upstream.
+    #[inline(always)]
+    pub(crate) fn key_has_upstream(&self, key: &Key<'_>) -> bool {
+        #[cold]
+        fn has_rule(engine: &Engine, key: &Key<'_>) -> bool {
+            key.decode(&mut KeyBuffer::new()).is_some_and(|key| engine.has_upstream(key.bytes))
+        }
+        self.has_upstreams() && has_rule(self, key)
+    }
+
+    /// Whether a command or a transaction may access a key that has an upstream.
+    #[inline(always)]
+    pub(crate) fn meets_upstream(&self, command: &Command<'_>) -> bool {
+        #[cold]
+        fn meets(engine: &Engine, command: &Command<'_>) -> bool {
+            let mut is_met = engine.has_unnamed_keys(command);
+            engine.each_key(command, |key| is_met |= engine.key_has_upstream(key));
+            is_met
+        }
+        self.has_upstreams() && meets(self, command)
     }
 
     /// Whether this stored key has an upstream.

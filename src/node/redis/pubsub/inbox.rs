@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, bounded};
 
-use super::Listeners;
 use crate::node::control::Cores;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::mesh::catch_up;
+use crate::runtime::shared::broker::Listeners;
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 
 pub(super) struct Inbox {

@@ -1,21 +1,20 @@
-//! The pub/sub thread: keeps the subscriptions of a node, and delivers published messages.
+//! The pub/sub thread: handles the requests about channels that may wait, and all that follow them.
 //!
 //! ```text
-//!   SUBSCRIBE of a connection --> its core replies, and notifies this thread
-//!   PUBLISH --> this thread --> the subscribers' cores --> their sockets
-//!                           --> the other nodes of the ring, in batches (`forward`) --> their pub/sub threads
+//!   invalidations, lines of MONITOR --> this thread --> the cores of their clients
+//!   PUBLISH in a ring --> this thread --> the broker --> the subscribers' cores --> their sockets
+//!                                     --> the other nodes, in batches (`forward`) --> their pub/sub threads
 //! ```
 //!
-//! There is one thread, so that all subscribers of a channel on this node see the same order. Messages from another node arrive
-//! in the order in which that node published them. `PUBLISH` counts only the subscribers on its own node, as in a Redis cluster.
+//! Messages from another node arrive in the order in which that node published them. `PUBLISH` counts only the subscribers on its own
+//! node, as in a Redis cluster.
 //!
-//! Lives here: the table of subscribers. Not here: the subscriptions of one connection (`runtime::connection::redis::pubsub`),
-//! the format of replies.
+//! Lives here: the thread. Not here: the table of subscribers (`runtime::shared::broker`), which requests come here
+//! (`runtime::shared::pubsub_queue`), the format of replies.
 
 mod forward;
 mod inbox;
 
-use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
@@ -24,24 +23,16 @@ use self::forward::Forwarder;
 use self::inbox::Inbox;
 use super::tracking::Trackers;
 use crate::call::{Answer, Event, Protocol, monitor};
-use crate::command::ChannelKind;
 use crate::node::control::Cores;
 use crate::node::control::rpc::{Caller, RpcClient};
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
-use crate::routing::{Reader, ShardId, Ticket};
+use crate::routing::{ShardId, Ticket};
 use crate::runtime::connection;
-use crate::runtime::connection::redis::pubsub::{Message, UNSUBSCRIBE};
+use crate::runtime::connection::redis::pubsub::UNSUBSCRIBE;
 use crate::runtime::core::{Core, ToCore};
+use crate::runtime::shared::broker::{Publication, Push};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
-use crate::types::glob;
-
-/// The subscribers, by kind and by channel name or pattern.
-#[derive(Default)]
-struct Listeners([HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>; ChannelKind::COUNT]);
-
-/// Messages by core, each with its connection and generation.
-type Deliveries = HashMap<ShardId, Vec<(u32, u32, Message)>>;
 
 /// Size at which the buffered lines of `MONITOR` are delivered even though more requests wait.
 const LINES_BYTES: usize = 16 << 10;
@@ -50,13 +41,10 @@ const LINES_BYTES: usize = 16 << 10;
 struct Channels {
     cores: Cores,
     inbox: Inbox,
-    listeners: Listeners,
-    /// The messages of the current request. A core is woken once for all of them.
-    deliveries: Deliveries,
+    /// The cores that have new messages of the current request. Each is woken once for all of them.
+    to_wake: Vec<ShardId>,
     /// Sends messages to other nodes.
     forwarder: Option<Forwarder>,
-    /// The event classes of `notify-keyspace-events`.
-    classes: Vec<u8>,
     trackers: Trackers,
     /// Lines of `MONITOR` that are still to be delivered.
     lines: Vec<u8>,
@@ -75,15 +63,13 @@ pub fn start(
     let client = caller.map(|caller| RpcClient::of_node(caller, &cores.shared));
     let forwarder = client.map(|client| Forwarder::new(client, published, cores.shared.clone()));
     let trackers = Trackers::new(cores.clone());
-    let (listeners, deliveries, classes, lines) = Default::default();
-    let inbox = Inbox::new(requests, cores.clone());
-    let mut channels = Channels { cores, inbox, listeners, deliveries, forwarder, classes, trackers, lines };
+    let (inbox, shared) = (Inbox::new(requests, cores.clone()), cores.shared.clone());
+    let mut channels = Channels { cores, inbox, to_wake: Vec::new(), forwarder, trackers, lines: Vec::new() };
     let run = move || {
         while let Some(ControlRequest { core, ticket, control, .. }) = channels.inbox.take() {
             let OwnedControl::Channels(request) = control else { continue };
-            channels.cores.shared.services.channels.take(&request);
-            channels.handle(core, ticket, request);
-            channels.deliver();
+            shared.services.channels.take(request, |request| channels.handle(core, ticket, request));
+            channels.to_wake.drain(..).for_each(|core| shared.cores[usize::from(core.0)].ring_doorbell());
             if channels.inbox.is_empty() || channels.lines.len() >= LINES_BYTES {
                 channels.deliver_lines();
             }
@@ -94,25 +80,26 @@ pub fn start(
 
 impl Channels {
     fn handle(&mut self, core: ShardId, ticket: Ticket, request: ChannelRequest) {
-        let client = (core, ticket.connection, ticket.generation);
+        let (client, broker) = ((core, ticket.connection, ticket.generation), &self.cores.shared.services.channels.broker);
         match request {
-            ChannelRequest::Listen { kind, name } => self.listeners.insert(kind, name, client),
-            ChannelRequest::Ignore { kind, name } => self.listeners.remove(kind, &name, client),
+            ChannelRequest::Listen { kind, name } => broker.change(kind, name, client, true),
+            ChannelRequest::Ignore { kind, name } => broker.change(kind, name, client, false),
             ChannelRequest::Publish { is_sharded, channel, message, is_answered } => {
                 if let Some(forwarder) = &mut self.forwarder {
                     forwarder.send(is_sharded, &channel, &message);
                 }
-                let count = self.publish(is_sharded, &channel, &message);
-                self.deliver();
+                let count = self.publish(&Publication { is_sharded, channel, message });
                 if is_answered {
                     let mut bytes = Vec::new();
                     Answer::new(&mut bytes, Protocol::Resp2).integer(count as i64);
                     self.cores.send(core.0.into(), ToCore::Reply { ticket, bytes });
                 }
             }
-            ChannelRequest::Heard { is_sharded, channel, message } => _ = self.publish(is_sharded, &channel, &message),
+            ChannelRequest::Heard { is_sharded, channel, message } => {
+                _ = self.publish(&Publication { is_sharded, channel, message })
+            }
             ChannelRequest::Events { events } => events.iter().for_each(|event| self.tell_event(core, event)),
-            ChannelRequest::Notify { classes } => self.classes = classes,
+            ChannelRequest::Notify { classes } => broker.set_classes(classes),
             ChannelRequest::Track { tracking } => self.trackers.add(client, ticket, *tracking),
             ChannelRequest::Untrack => self.trackers.remove(client),
             ChannelRequest::Changes { changes } => self.trackers.tell(changes),
@@ -120,7 +107,8 @@ impl Channels {
             ChannelRequest::RedirectLost { reader } => self.trackers.lose_redirect(reader),
             ChannelRequest::TrackAtMost { keys_max } => self.trackers.remember(keys_max),
             ChannelRequest::Ask { mut words, .. } if words.len() == 2 && words[0] == UNSUBSCRIBE => {
-                self.cores.send(core.0.into(), ToCore::Reply { ticket, bytes: words.swap_remove(1) });
+                let reply = Push::Reply { slot: ticket.slot, bytes: words.swap_remove(1) };
+                self.to_wake.extend(broker.push(client, reply).then_some(core));
             }
             ChannelRequest::Ask { words, is_resp3 } => {
                 let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
@@ -134,22 +122,13 @@ impl Channels {
     }
 
     /// Queues a message for all its subscribers on this node, and returns their number.
-    fn publish(&mut self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>) -> usize {
-        let count = self.listeners.address(is_sharded, channel, message, &mut self.deliveries);
+    fn publish(&mut self, publication: &Publication) -> usize {
+        let broker = &self.cores.shared.services.channels.broker;
+        let count = broker.publish(publication, &mut self.to_wake);
         if count > 0 || !self.forwarder.as_ref().is_some_and(Forwarder::has_ring) {
             return count;
         }
-        self.inbox.late_subscribers().address(is_sharded, channel, message, &mut self.deliveries)
-    }
-
-    /// Hands the published messages to the cores of their subscribers.
-    fn deliver(&mut self) {
-        for (core, messages) in self.deliveries.drain() {
-            let deliver = move |core: &mut Core| {
-                messages.into_iter().for_each(|(connection, generation, message)| core.hear(connection, generation, &message));
-            };
-            self.cores.send(core.0.into(), ToCore::Run(Box::new(deliver)));
-        }
+        broker.publish_to(self.inbox.late_subscribers(), publication, &mut self.to_wake)
     }
 
     /// Hands the lines to the cores of the monitors.
@@ -177,66 +156,10 @@ impl Channels {
             // The timestamp is taken here, so that the lines of all cores have ascending times.
             return monitor::put(event, std::time::UNIX_EPOCH.elapsed().unwrap_or_default(), &mut self.lines);
         }
-        if let Some((channel, message, is_sharded)) = event.as_message() {
-            let (channel, message) = (channel.into(), message.into());
-            let request = ChannelRequest::Publish { is_sharded, channel, message, is_answered: false };
-            return self.handle(core, Ticket::NOBODY, request);
+        match Publication::of_event(event) {
+            Some(publication) => self.handle(core, Ticket::NOBODY, publication.into_request(false)),
+            None => self.cores.shared.services.channels.broker.notify(event, &mut self.to_wake),
         }
-        let [is_wanted, by_key, by_event] = [event.class, b'K', b'E'].map(|class| self.classes.contains(&class));
-        if !is_wanted {
-            return;
-        }
-        let name = |kind: &str, of: &[u8]| [format!("__{kind}@{}__:", event.database).as_bytes(), of].concat().into();
-        if by_key {
-            self.listeners.address(false, &name("keyspace", &event.key), &event.name.as_bytes().into(), &mut self.deliveries);
-        }
-        if by_event {
-            self.listeners.address(
-                false,
-                &name("keyevent", event.name.as_bytes()),
-                &event.key.clone().into(),
-                &mut self.deliveries,
-            );
-        }
-    }
-}
-
-impl Listeners {
-    fn insert(&mut self, kind: ChannelKind, name: Arc<[u8]>, client: Reader) {
-        self.0[kind as usize].entry(name).or_default().insert(client);
-    }
-
-    fn remove(&mut self, kind: ChannelKind, name: &[u8], client: Reader) {
-        let listeners = &mut self.0[kind as usize];
-        let Some(clients) = listeners.get_mut(name) else { return };
-        clients.remove(&client);
-        if clients.is_empty() {
-            listeners.remove(name);
-        }
-    }
-
-    /// Adds a message to `deliveries` for each of its subscribers, and returns their number. Patterns are matched one after the other.
-    fn address(&self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>, deliveries: &mut Deliveries) -> usize {
-        let mut count = 0;
-        let mut tell = |clients: &BTreeSet<Reader>, kind: ChannelKind, pattern: Option<&Arc<[u8]>>| {
-            count += clients.len();
-            for &(core, connection, generation) in clients {
-                let message = Message { kind, pattern: pattern.cloned(), channel: channel.clone(), message: message.clone() };
-                deliveries.entry(core).or_default().push((connection, generation, message));
-            }
-        };
-        let kind = if is_sharded { ChannelKind::Shard } else { ChannelKind::Channel };
-        if let Some(clients) = self.0[kind as usize].get(channel) {
-            tell(clients, kind, None);
-        }
-        if !is_sharded {
-            for (pattern, clients) in &self.0[ChannelKind::Pattern as usize] {
-                if glob::matches(pattern, channel) {
-                    tell(clients, ChannelKind::Pattern, Some(pattern));
-                }
-            }
-        }
-        count
     }
 }
 

@@ -29,7 +29,6 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use self::blocking::table::{Client, Waiters};
 use self::cross_database::Queued;
 use self::ring::CrossNode;
-use self::watches::Watches;
 use super::slow_calls;
 use crate::arena::deferred;
 use crate::call::batch::{self, Batch, Runner, reach};
@@ -44,10 +43,10 @@ use crate::node::options::Options;
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
 use crate::observe::slow::SlowCall;
-use crate::protocol::Head;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
+use crate::runtime::shared::watches::Seen;
 use crate::time::Timestamp;
 
 mod blocking;
@@ -98,7 +97,7 @@ pub(in crate::node) fn start_with(
         persistence,
         random,
         answer_bytes_max: deferred::answer_bytes_max((options.memory_mb as usize) << 20, options.item_bytes_max as usize),
-        watches: Watches::default(),
+        absent_watched: Vec::new(),
         waiters: Waiters::default(),
         active_keys: Default::default(),
         refused: Default::default(),
@@ -127,7 +126,8 @@ struct Transactions {
     random: Random,
     /// See `Keys::answer_bytes_max`.
     answer_bytes_max: usize,
-    watches: Watches,
+    /// The keys that were absent at the `WATCH` of the transaction that is executing.
+    absent_watched: Vec<(KeyName, Seen)>,
     /// The events that commands have produced and that are not sent yet.
     events: Vec<Event>,
     /// The queue to the pub/sub thread. It is fetched at the first event or invalidation.
@@ -233,7 +233,7 @@ impl Transactions {
             OwnedTogether::Unwatch => {
                 watches::end(self, client.reader(), |_, _| {});
                 if ticket.slot == GONE {
-                    return;
+                    return self.cores.shared.services.watches.finish_ending(core);
                 }
                 OK.to_vec()
             }
@@ -285,8 +285,7 @@ impl Transactions {
             Some(watched) => mixed::execute(transactions, batch, watched, protocol),
             None => watches::ABORTED.to_vec(),
         });
-        let names = batch::calls(&batch.bytes).filter_map(|(call, _)| self.registry.spec(call.number)).map(|spec| spec.name);
-        let words = || SlowCall::kept(&std::iter::once("EXEC").chain(names).map(str::as_bytes).collect::<Vec<_>>());
+        let words = || SlowCall::of_transaction(batch::names(self.registry, &batch.bytes));
         slow_calls::note(&self.cores, client.core, client.ticket, began, words);
         bytes
     }
@@ -329,10 +328,9 @@ impl Transactions {
     /// Sends a request to the pub/sub thread on behalf of a core. This thread must not be visiting that core's engine.
     fn tell_channels(&self, core: ShardId, request: ChannelRequest) {
         let channels = self.channels.get_or_init(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
-        let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
         if let Some(channels) = channels {
-            let request = ControlRequest { core, ticket: Ticket::NOBODY, control, framing };
-            self.cores.shared.services.channels.send(channels, request);
+            let request = ControlRequest::internal(core, Ticket::NOBODY, OwnedControl::Channels(request));
+            self.cores.shared.tell_channels(channels, request);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Handles the requests that only Redis clients send: transactions, pub/sub, and commands that involve several cores.
 //!
 //! ```text
-//!   queued --> transaction --EXEC--> one core, `txn::split`, or the transaction thread (`node::redis::txn`)
+//!   queued --> transaction --EXEC--> one core, `txn::split`, `multi_core`, or the transaction thread (`node::redis::txn`)
 //!   SUBSCRIBE --> the connection's subscriptions <-- messages from `node::redis::pubsub`
 //! ```
 //!
@@ -13,7 +13,7 @@
 //! | `long_request` | the memory for the copies of a long request |
 //! | `pipeline_order` | the order of a client's requests on different keys |
 //! | `txn`, `scripts`, `blocking` | `MULTI` and `EXEC`; where a script runs; `BLPOP` and its relatives |
-//! | `all_cores` | a quick script on the engines of all cores |
+//! | `multi_core` | a request on the locked engines of several cores |
 //! | `pubsub`, `tracking`, `monitor` | subscriptions; `CLIENT TRACKING`; `MONITOR` |
 //! | `pushes` | the memory bound for their unrequested output |
 //! | `identity` | `HELLO`, and a client's name and attributes |
@@ -23,13 +23,13 @@
 //! Lives here: dispatching these commands, and writing pushes. Not here: the transaction's queue (`txn`), the subscriptions
 //! (`pubsub`).
 
-pub(super) mod all_cores;
 pub(crate) mod blocking;
 pub(super) mod fast_path;
 pub(crate) mod identity;
 pub(super) mod long_request;
 pub(super) mod mget;
 pub(crate) mod monitor;
+pub(super) mod multi_core;
 pub(crate) mod pipeline_order;
 pub(crate) mod pubsub;
 pub(super) mod pushes;
@@ -40,6 +40,7 @@ pub(super) mod translated;
 pub(crate) mod txn;
 pub(super) mod upstream;
 
+use self::multi_core::Request;
 use self::pubsub::{Listening, Message, publish};
 use self::txn::split;
 use super::client::{ClientState, Requester};
@@ -92,7 +93,7 @@ pub(super) fn execute(
         context.shard.engine.set_reader((context.shard.id, requester.id, requester.generation));
     }
     if call.is_message {
-        return Some(publish::publish(client, requester, (call, words), &framing.head, context));
+        return Some(publish::publish(client, requester, (call, words), framing, context, output));
     }
     if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach) {
         return scripts::execute(client, requester, (call, words), command, framing, context, output);
@@ -114,11 +115,43 @@ pub(super) fn execute(
                 || (call.has_more_keys && !txn::are_on_one_core(context, call, words))
         }
     };
-    if is_elsewhere && client.replies.is_empty() {
-        context.commands.count(call.number.into(), false);
+    is_elsewhere.then(|| execute_on_several(client, requester, (call, words), framing, context, output))
+}
+
+/// Executes a command that no single core can take: on locked engines, or on the transaction thread.
+fn execute_on_several(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (call, words): (Call, &[u8]),
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    multi_core::execute(client, requester, Request::Call { call, words }, framing, context, output).unwrap_or_else(|| {
+        if client.replies.is_empty() {
+            context.commands.count(call.number.into(), false);
+        }
+        dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context)
+    })
+}
+
+/// Handles `WATCH` and `UNWATCH`.
+pub(super) fn watch(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (control, request): (&Control<'_>, Request<'_>),
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    let outcome = multi_core::execute(client, requester, request, framing, context, output)
+        .unwrap_or_else(|| dispatch::ask_control(client, requester, control, framing, context));
+    match (&outcome, request) {
+        (Outcome::Blocked, _) => {}
+        (Outcome::Done, Request::Unwatch) => client.transaction = None,
+        (Outcome::Done, _) => client.transaction.get_or_insert_default().watches = true,
     }
-    is_elsewhere
-        .then(|| dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))
+    outcome
 }
 
 /// Whether this is a `COPY` with the `DB` option.
@@ -351,8 +384,8 @@ pub(super) fn change_listening(
     }
 }
 
-/// Handles `EXEC`. The core that owns all keys executes it; with keys on several cores, it is split or goes to the transaction
-/// thread.
+/// Handles `EXEC`. The core that owns all keys executes it; with keys on several cores, it is split, runs on locked engines, or goes
+/// to the transaction thread.
 pub(super) fn execute_transaction(
     client: &mut ClientState,
     requester: &Requester<'_>,
@@ -398,10 +431,14 @@ pub(super) fn execute_transaction(
             return Outcome::Done;
         }
         None if client.replies.is_empty() => {
-            note_executed(&transaction, requester, context);
-            // A long queue is moved: a copy would be one more than `long_request` has reserved.
-            let request = OwnedTogether::Exec { batch: transaction.into_batch(count), is_resp3, watches };
-            return dispatch::await_control(client, requester, OwnedControl::Together(request), framing, context);
+            let request = Request::Exec { batch: &batch.bytes, is_resp3, watches };
+            let Some(outcome) = multi_core::execute(client, requester, request, framing, context, output) else {
+                note_executed(&transaction, requester, context);
+                // A long queue is moved: a copy would be one more than `long_request` has reserved.
+                let request = OwnedTogether::Exec { batch: transaction.into_batch(count), is_resp3, watches };
+                return dispatch::await_control(client, requester, OwnedControl::Together(request), framing, context);
+            };
+            outcome
         }
         None => Outcome::Blocked,
     };

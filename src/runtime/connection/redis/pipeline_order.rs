@@ -8,7 +8,8 @@
 //!                the pairs of an MSET get a rank (`cluster::txn::mset_sender`)
 //! ```
 //!
-//! A standalone node with upstreams keeps only the order of each key, so that its requests can wait for their loads concurrently.
+//! A request on a key with an upstream is never staged, and keeps only the order of that key. So such requests wait for their loads
+//! concurrently, and hold up no batch.
 //!
 //! Lives here: which requests are staged or wait, and which staged ones are ready. Not here: submitting and executing them
 //! (`sequencer`).
@@ -16,7 +17,7 @@
 use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::txn::mset_sender;
 use crate::command::{Call, Command, Control, Verb};
-use crate::engine::{Statistics, is_wide};
+use crate::engine::{Engine, Statistics, is_wide};
 use crate::key::Key;
 use crate::limits;
 use crate::protocol::resp::{self, preview};
@@ -75,16 +76,27 @@ impl Staging {
     }
 }
 
-/// Whether a request comes from a Redis client, and this node orders such requests.
+/// Whether a Redis client's request takes part in the order. One that does not also ends the staged part of its command.
 #[inline(always)]
-pub(in crate::runtime::connection) fn applies(head: &Head, context: &Context) -> bool {
-    matches!(head, Head::Resp(_)) && is_kept(context)
+pub(in crate::runtime::connection) fn applies(
+    client: &mut ClientState,
+    meets_upstream: impl FnOnce(&Engine) -> bool,
+    context: &Context,
+) -> bool {
+    if !is_kept(context) {
+        return false;
+    }
+    let is_apart = meets_upstream(&context.shard.engine);
+    if is_apart {
+        client.replies.is_midway = false;
+    }
+    !is_apart
 }
 
 /// Whether this node orders the requests of Redis clients.
 #[inline(always)]
 pub(in crate::runtime::connection) fn is_kept(context: &Context) -> bool {
-    context.shard.cluster.is_none() && !context.shard.engine.has_upstreams() && !OrderFault::Unordered.is_planted()
+    context.shard.cluster.is_none() && !OrderFault::Unordered.is_planted()
 }
 
 /// Whether a request for which `applies` holds must be staged instead of taking effect at once.

@@ -6,7 +6,7 @@
 //! | standalone | the core of its keys, if they share one | the core of its database, if that has one | the thread |
 //! | ring | its key's coordinator, if it has one key | the thread | the thread |
 //!
-//! On a quiet standalone node, `all_cores` takes a quick script in place of the thread.
+//! On a standalone node, `multi_core` takes closed and open scripts in place of the thread.
 //!
 //! Lives here: this choice for one command. Not here: the choice for a transaction (`redis::txn`), the transaction thread,
 //! which the table calls "the thread" (`node::redis::txn`).
@@ -15,13 +15,13 @@ use crate::buffer::Buffer;
 use crate::call::batch::reach;
 use crate::call::scripts::{BUSY, Reach};
 use crate::call::words::with_words;
-use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
+use crate::command::{Call, Command, Error, Reply, Value, Verb};
 use crate::key::Key;
-use crate::protocol::{Framing, Head};
+use crate::protocol::Framing;
 use crate::routing::Place;
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::{self, Outcome};
-use crate::runtime::connection::redis::{all_cores, txn};
+use crate::runtime::connection::redis::txn;
 use crate::runtime::context::Context;
 
 /// The place where a command runs.
@@ -66,20 +66,7 @@ pub(in crate::runtime::connection) fn execute(
     if context.mesh.shared.services.scripts.runs.has_busy() {
         return Some(refuse_as_busy(client, command, framing, context, output));
     }
-    if client.replies.is_empty() {
-        if matches!(framing.head, Head::Resp(_))
-            && let Some(reply) = all_cores::execute(call, words, requester.descriptor, context)
-        {
-            let reply = Reply::Encoded(&reply);
-            let has_failed = super::count_error(&reply, framing, &mut context.commands);
-            client.answer(framing, b"", &reply, output);
-            context.commands.count(call.number.into(), has_failed);
-            context.note_heavy(command.value, call.is_line, requester.descriptor);
-            return Some(Outcome::Done);
-        }
-        context.commands.count(call.number.into(), false);
-    }
-    Some(dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))
+    Some(super::execute_on_several(client, requester, (call, words), framing, context, output))
 }
 
 /// Answers `BUSY` to a request that would have to wait for a long script.

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Passage, protocol_name, users};
 use crate::call::users::Reason;
-use crate::protocol::{Credentials, Head};
+use crate::protocol::Credentials;
 use crate::runtime::connection::client::ClientState;
 use crate::runtime::os::sys;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl, OwnedQuestion};
@@ -64,7 +64,7 @@ fn delay(Passage { client, requester, context, .. }: &mut Passage<'_, '_>) {
     if client.replies.is_empty() {
         let control = OwnedControl::Server(OwnedQuestion { name: "auth", words: Vec::new(), is_resp3: false, database: 0 });
         let (core, ticket) = (context.shard.id, client.next_ticket(requester));
-        context.ask(ControlRequest { core, ticket, control, framing: Head::Text(Default::default()) });
+        context.ask(ControlRequest::internal(core, ticket, control));
         client.replies.push_waiting(None, None);
         (client.control_pending, client.gate.has_waited) = (true, true);
     }

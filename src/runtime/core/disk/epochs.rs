@@ -102,7 +102,7 @@ impl Core {
             epochs.set_durable(shard.id, None);
             return;
         };
-        let takes_epochs = !*draining && shard.cluster.is_none() && !shard.engine.has_upstreams() && disk.takes_epochs();
+        let takes_epochs = !*draining && shard.cluster.is_none() && disk.takes_epochs();
         let takes_epochs = takes_epochs && !OrderFault::NoEpochs.is_planted();
         let before = epochs.confirmed();
         // The core whose sync completes an epoch wakes the others, because one of their clients may be waiting.

@@ -59,7 +59,8 @@ impl Drain {
 impl Pump {
     /// Advances a drain. Returns whether it has ended.
     pub(super) fn finished(&mut self) -> bool {
-        if !self.core.draining {
+        // Another core's script still needs a frozen engine.
+        if !self.core.draining || self.core.context.shard.engine.is_frozen() {
             return false;
         }
         let at = self.core.context.at;

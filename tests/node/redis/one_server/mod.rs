@@ -18,10 +18,10 @@ use support::wait::until;
 use crate::disk::folder::{ALWAYS, Site, array};
 use crate::disk::snapshots::tool;
 
-mod all_cores;
 mod histories;
-mod in_place;
 mod messages;
+mod multi_core;
+mod random_commands;
 mod same_answers;
 mod whole_keyspace;
 

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //!   borrow KEYS --> run --a key is missing--> its core lends it --> continue --> give all back
-//!   a script outside a transaction: run `in_place` --a core is awake--> borrow KEYS, and continue as above
 //! ```
 //!
 //! A core lends a large structure itself, not a copy. So a command costs the same whatever the structure's length, and a script's
@@ -17,14 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::{Precedence, Transactions, engines, watches};
-use super::in_place::{Attempt, Reservations};
 use super::predicted_keys::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
 use crate::call::batch::{self, Batch};
 use crate::call::images::Growth;
 use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
 use crate::call::words::with_words;
-use crate::call::{Content, Done, Fault, Keys, Protocol, Random, flag};
+use crate::call::{Content, Fault, Keys, Protocol, Random, flag};
 use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
 use crate::limits;
@@ -43,12 +41,10 @@ struct Loans<'t> {
     unread: BTreeMap<KeyName, &'static str>,
     allowance: Allowance,
     start: Timestamp,
-    /// `None` unless the script is open, and also while it runs in place.
+    /// `None` unless the script is open.
     lesson: Option<Lesson>,
     /// `None` unless the client tracks its reads.
     reads: Option<TrackedReads>,
-    reservations: Reservations,
-    batch: &'t Batch,
 }
 
 /// The keys that one run of an open script has accessed. They train the predictions for later runs.
@@ -76,11 +72,9 @@ impl Lesson {
         })
     }
 
-    /// Stores the script's rules. They learn only if `is_whole`: a run with commands in place has not recorded all its keys.
-    fn end(mut self, transactions: &Transactions, is_whole: bool) {
-        if is_whole {
-            self.rules.learn(&self.named, &self.built);
-        }
+    /// Trains the script's rules, and stores them.
+    fn end(mut self, transactions: &Transactions) {
+        self.rules.learn(&self.named, &self.built);
         transactions.guesses.borrow_mut().put(self.script, self.rules);
     }
 
@@ -104,54 +98,33 @@ pub fn execute(
     precedence: Precedence,
 ) -> Vec<u8> {
     let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
-    let (mut keys, mut lesson, mut copies) = (BTreeMap::new(), None, Copies::default());
-    let begins_in_place = transaction.is_none() && !is_tracked && may_begin_in_place(transactions, batch);
-    if !begins_in_place {
-        (keys, lesson) = (transactions.keys_with_watched(batch, watched), Lesson::begin(transactions, batch));
-        keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| transactions.with_core(key)));
-        let demand = Demand { has_script: true, ..Demand::of(transactions.registry, batch) };
-        match local::borrow(transactions, &keys, &demand, precedence) {
-            Ok(images) => copies.add(keys.keys(), images),
-            Err(answer) => return answer,
-        }
+    let (mut keys, lesson) = (transactions.keys_with_watched(batch, watched), Lesson::begin(transactions, batch));
+    keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| transactions.with_core(key)));
+    let (demand, mut copies) = (Demand { has_script: true, ..Demand::of(transactions.registry, batch) }, Copies::default());
+    match local::borrow(transactions, &keys, &demand, precedence) {
+        Ok(images) => copies.add(keys.keys(), images),
+        Err(answer) => return answer,
     }
     let is_broken = watches::is_broken(transactions, &copies.images, watched);
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let Shared { clock, services, .. } = &*transactions.cores.shared;
-    let script = batch::calls(&batch.bytes).next().filter(|_| transaction.is_none() && refusal.is_none());
-    let script = script.and_then(|(call, words)| services.scripts.of_call(transactions.registry, call, words));
-    let ((start, start_ns), start_ms) = (clock.read_ns(), &services.script_start_ms);
+    let (start, start_ms) = (clock.now(), &services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
-    let reservations = Reservations::new(begins_in_place);
-    let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, start, lesson, reads, reservations, batch };
+    let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, start, lesson, reads };
     let mut stage = Stage { now: start, ..Stage::new(loans, copies) };
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
-    script.iter().for_each(|script| script.note_run(clock.ns() - start_ns));
-    let Stage { source: Loans { keys, lesson, reads, reservations, .. }, copies, .. } = stage;
+    let Stage { source: Loans { keys, lesson, reads, .. }, copies, .. } = stage;
     let notes = Notes { tracked: reads.unwrap_or_default(), ..Notes::default() };
     transactions.events.append(&mut events);
     transactions.tell_events();
-    let has_run_in_place = reservations.has_any();
-    reservations.release(transactions);
     let is_whole = local::give_back(transactions, &keys, copies.images, &notes);
     if let Some(lesson) = lesson {
-        lesson.end(transactions, !has_run_in_place);
+        lesson.end(transactions);
     }
     if is_whole { answer } else { STORED_IN_PART_REPLY.to_vec() }
-}
-
-/// Whether a command is a script that can start without waiting: there is no log, upstream, long script or client blocked on its
-/// keys.
-fn may_begin_in_place(transactions: &Transactions, batch: &Batch) -> bool {
-    let Transactions { cores, registry, persistence, waiters, .. } = transactions;
-    batch::calls(&batch.bytes).all(|(call, _)| registry.spec(call.number).is_some_and(is_script))
-        && !persistence.has_log()
-        && cores.shared.services.upstreams.rules().is_empty()
-        && !cores.shared.services.scripts.runs.has_busy()
-        && (waiters.keys_count() == 0 || !transactions.keys_of(batch).keys().any(|key| waiters.awaits(key)))
 }
 
 impl Loans<'_> {
@@ -166,7 +139,6 @@ impl Loans<'_> {
             Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start), needed: None };
         let Lent { images, unread, .. } = local::lend(self.transactions, &keys, &demand, Precedence::Admitted);
         let cost_bytes = Allowance::cost_of_all(&images);
-        self.reservations.note_copies(keys.keys());
         copies.add(keys.keys().filter(|key| !unread.contains_key(key)), images);
         self.unread.extend(unread);
         self.keys.extend(keys);
@@ -177,27 +149,6 @@ impl Loans<'_> {
 impl Source for Loans<'_> {
     fn transactions(&self) -> &Transactions {
         self.transactions
-    }
-
-    fn execute_in_place(
-        &mut self,
-        step: &Step<'_>,
-        database: u8,
-        copies: &mut Copies,
-        run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
-    ) -> Option<Result<Done, Fault>> {
-        match self.reservations.execute(self.transactions, step, database, self.start, run) {
-            Attempt::Done(done) => Some(done),
-            Attempt::NotThis => None,
-            Attempt::NoMore => {
-                // As at the start of any other script: borrow in one round, without charging the allowance.
-                self.lesson = Lesson::begin(self.transactions, self.batch);
-                let guesses = self.lesson.iter().flat_map(Lesson::guesses);
-                let keys = self.missing(self.transactions.keys_of(self.batch).into_keys().chain(guesses));
-                self.borrow(keys, copies);
-                None
-            }
-        }
     }
 
     fn note_use(&mut self, key: &KeyName, was_missed: bool) {

@@ -3,7 +3,6 @@
 //!
 //! ```text
 //!   redis.call --> Stage --+-- standalone node: keys are borrowed at their first use, and all go back at the end   `local`
-//!                          |                    or they are reserved, and the command runs on their engine         `in_place`
 //!                          +-- ring: the command goes to the coordinator of its key, which stays locked            `ring`
 //!                          +-- KEYS, SCAN, INFO: the control plane answers                                         `scans`
 //! ```
@@ -29,7 +28,6 @@ use crate::key::{KeyName, NAME_REFUSED};
 use crate::limits;
 use crate::time::Timestamp;
 
-mod in_place;
 pub(super) mod local;
 pub(super) mod predicted_keys;
 pub(super) mod ring;
@@ -42,17 +40,6 @@ trait Source {
     /// Forwards a command to the coordinator of its keys, and returns its reply. `None` if it must run on copies.
     fn forward(&mut self, _call: Call, _words: &[&[u8]]) -> Result<Option<Vec<u8>>, Fault> {
         Ok(None)
-    }
-
-    /// Runs a command on the engine of its keys. `None` if it must run on copies.
-    fn execute_in_place(
-        &mut self,
-        _step: &Step<'_>,
-        _database: u8,
-        _copies: &mut Copies,
-        _run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
-    ) -> Option<Result<Done, Fault>> {
-        None
     }
 
     /// Records that a command names a key, and whether the key has no copy yet.
@@ -225,9 +212,6 @@ impl<S: Source> Host for Stage<S> {
 
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
         let database = self.database_of(step);
-        if let Some(done) = self.source.execute_in_place(step, database, &mut self.copies, run) {
-            return done;
-        }
         let done = self.bring_keys_of(step, database).and_then(|()| {
             if let Some(images) = self.copies.images.get(&database).filter(|images| !images.saved.is_empty()) {
                 crate::call::upstream::check(step.spec, step.words, images)?;

@@ -8,20 +8,14 @@
 use std::collections::VecDeque;
 
 use super::Message;
+use crate::runtime::shared::broker::{Delivery, Push};
 
 #[derive(Default)]
 pub(in crate::runtime) struct Deliveries {
-    /// The rest of one batch from the pub/sub thread. Its messages share their bytes.
+    /// The rest of the messages that the core has taken from its mailbox. They share their bytes.
     postponed: VecDeque<Delivery>,
     /// Bytes copied in this turn.
     turn_bytes: usize,
-}
-
-/// A message for one connection.
-pub(in crate::runtime) struct Delivery {
-    pub id: u32,
-    pub generation: u32,
-    pub message: Message,
 }
 
 impl Deliveries {
@@ -40,11 +34,15 @@ impl Deliveries {
     /// Whether a message may be delivered now. If not, it is queued, and `pop` returns it in a later turn.
     pub fn admit(&mut self, id: u32, generation: u32, message: &Message) -> bool {
         if !self.is_empty() || self.turn_bytes >= TURN_BYTES_MAX {
-            self.postponed.push_back(Delivery { id, generation, message: message.clone() });
+            self.postponed.push_back(Delivery { id, generation, push: Push::Message(message.clone()) });
             return false;
         }
         self.count(message);
         true
+    }
+
+    pub fn extend(&mut self, mail: Vec<Delivery>) {
+        self.postponed.extend(mail);
     }
 
     /// Returns the next waiting message, unless this turn's budget is used up.
@@ -54,9 +52,11 @@ impl Deliveries {
             return None;
         }
         let delivery = self.postponed.pop_front()?;
-        self.count(&delivery.message);
+        if let Push::Message(message) = &delivery.push {
+            self.count(message);
+        }
         if self.is_empty() {
-            self.postponed = VecDeque::new();
+            self.postponed.shrink_to(KEPT_COUNT_MAX);
         }
         Some(delivery)
     }
@@ -68,3 +68,5 @@ impl Deliveries {
 
 /// The message bytes that one turn copies, which takes about a millisecond.
 const TURN_BYTES_MAX: usize = 2 << 20;
+/// The messages for which the empty queue keeps its memory.
+const KEPT_COUNT_MAX: usize = 256;

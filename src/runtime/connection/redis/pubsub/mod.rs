@@ -8,7 +8,7 @@
 //! `publish` sends published messages to the pub/sub thread, and `deliveries` limits how many a core delivers in one turn.
 //!
 //! Lives here: one connection's subscriptions, and the format of its messages. Not here: the table of all subscribers
-//! (`node::redis::pubsub`).
+//! (`shared::broker`).
 
 pub(crate) mod deliveries;
 pub(super) mod publish;
@@ -22,6 +22,8 @@ use crate::command::{Call, ChannelKind, Channels};
 use crate::limits;
 use crate::routing::Reader;
 use crate::runtime::context::Context;
+pub use crate::runtime::shared::broker::Message;
+use crate::runtime::shared::broker::Publication;
 use crate::runtime::shared::monitors::{Entry, Monitors};
 use crate::runtime::shared::requests::ChannelRequest;
 use crate::runtime::shared::settings::{BY_MEMORY, OutputLimit};
@@ -37,30 +39,6 @@ pub struct Listening {
     output: Arc<OutputLimit>,
     /// Present if the client has sent `MONITOR`.
     monitor: Option<Entry>,
-}
-
-/// A published message.
-#[derive(Clone, Debug)]
-pub struct Message {
-    /// The kind of subscription that matched.
-    pub kind: ChannelKind,
-    /// The pattern that matched the channel, for a pattern subscription.
-    pub pattern: Option<Arc<[u8]>>,
-    /// The channel of the message.
-    pub channel: Arc<[u8]>,
-    /// The payload.
-    pub message: Arc<[u8]>,
-}
-
-impl Message {
-    /// Encodes the message for a subscriber.
-    pub fn put(&self, protocol: Protocol, output: &mut Vec<u8>) {
-        let word = [&b"message"[..], b"pmessage", b"smessage"][self.kind as usize];
-        let parts = [Some(word), self.pattern.as_deref(), Some(&*self.channel), Some(&*self.message)];
-        let mut answer = Answer::new(output, protocol);
-        answer.push(parts.iter().flatten().count());
-        parts.into_iter().flatten().for_each(|part| answer.bulk(part));
-    }
 }
 
 impl Listening {
@@ -190,15 +168,15 @@ pub(crate) fn hard_limit_bytes(output: &OutputLimit, memory_bytes: usize) -> u64
 
 /// Converts `PUBLISH` or `SPUBLISH` to a request for the pub/sub thread.
 pub fn said(call: Call, words: &[u8]) -> ChannelRequest {
-    publication(call, words, true)
+    publication(call, words).into_request(true)
 }
 
-/// Builds the request like `said`. `is_answered` is false if the client has turned replies off.
-pub(super) fn publication(call: Call, words: &[u8], is_answered: bool) -> ChannelRequest {
+/// The message of `PUBLISH` or `SPUBLISH`.
+pub(super) fn publication(call: Call, words: &[u8]) -> Publication {
     with_words(words, call.is_line, |words| {
         let word = |at: usize| words.get(at).copied().unwrap_or(b"").into();
         let is_sharded = words.first().is_some_and(|name| name.len() > b"publish".len());
-        ChannelRequest::Publish { is_sharded, channel: word(1), message: word(2), is_answered }
+        Publication { is_sharded, channel: word(1), message: word(2) }
     })
 }
 

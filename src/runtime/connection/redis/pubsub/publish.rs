@@ -1,25 +1,31 @@
-//! Sends `PUBLISH` and `SPUBLISH` from their connection to the pub/sub thread.
+//! Passes `PUBLISH` and `SPUBLISH` from their connection to the broker, or to the pub/sub thread.
 //!
 //! Lives here: when a message is sent or must wait. Not here: the wait for other cores itself (`mesh::catch_up`), the delivery
-//! (`node::redis::pubsub`).
+//! (`shared::broker`).
 
+use std::io::Write;
+
+use arrayvec::ArrayVec;
+
+use crate::buffer::Buffer;
 use crate::call::flag;
 use crate::call::words::with_words;
-use crate::command::Call;
+use crate::command::{Call, Reply};
 use crate::limits;
-use crate::protocol::Head;
+use crate::protocol::Framing;
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::Outcome;
 use crate::runtime::connection::redis::pubsub;
 use crate::runtime::context::Context;
 
-/// Sends a message to the pub/sub thread, or blocks the client if the message must wait.
+/// Publishes a message, or blocks the client if the message must wait.
 pub(in crate::runtime::connection) fn publish(
     client: &mut ClientState,
     requester: &Requester<'_>,
     (call, words): (Call, &[u8]),
-    head: &Head,
+    framing: &Framing<'_>,
     context: &mut Context,
+    output: &mut Buffer,
 ) -> Outcome {
     // Wait for earlier commands: a subscriber may read their writes, and must get their scripts' messages first.
     if context.mesh.shared.services.channels.is_full() || client.replies.awaited_keys_count() > 0 {
@@ -30,8 +36,16 @@ pub(in crate::runtime::connection) fn publish(
         return Outcome::Blocked;
     }
     context.tell_news();
-    let is_answered = !head.is_muted();
-    context.tell_channels(client.next_ticket(requester), pubsub::publication(call, words, is_answered));
+    let publication = pubsub::publication(call, words);
+    if let Some(broker) = context.mesh.shared.free_broker() {
+        let (mut to_wake, mut reply) = (Vec::new(), ArrayVec::<u8, 24>::new());
+        _ = write!(reply, ":{}\r\n", broker.publish(&publication, &mut to_wake));
+        to_wake.into_iter().for_each(|core| context.mesh.wake_later(core.0.into()));
+        client.answer(framing, b"", &Reply::Encoded(&reply), output);
+        return Outcome::Done;
+    }
+    let is_answered = !framing.head.is_muted();
+    context.tell_channels(client.next_ticket(requester), publication.into_request(is_answered));
     if is_answered {
         client.replies.push_waiting(None, None);
     }

@@ -139,7 +139,8 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
 fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<PlainSet<'t>> {
     let is_plain = call.database == 0 && !call.is_line && !context.mesh.shared.databases.pinned.has_prefixes();
     let request = is_plain.then(|| resp::queued_set(words, context.protocol.item_bytes_max))??;
-    Some(PlainSet { request, key: Key::from_client_inline(request.name) })
+    let key = Key::from_client_inline(request.name);
+    (!context.shard.engine.key_has_upstream(&key)).then_some(PlainSet { request, key })
 }
 
 /// Returns the hashes of a command's key, if the command may be a part of a split transaction.
@@ -148,7 +149,8 @@ fn only_key(call: Call, words: &[u8], context: &Context) -> Option<Hashes> {
     let spec = registry.spec(call.number)?;
     let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
     let found = batch::each_key(registry, call, words, |database, name| {
-        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| Hashes::of(&key)));
+        let key = Key::named(name, database).filter(|key| !context.shard.engine.key_has_upstream(key));
+        (keys_count, hash) = (keys_count + 1, key.map(|key| Hashes::of(&key)));
     });
     hash.filter(|_| {
         is_short && !reach::may_reach(spec) && !registry.is_question(call.number) && found.is_ok() && keys_count == 1

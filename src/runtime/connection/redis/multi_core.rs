@@ -1,0 +1,334 @@
+//! Executes a request on the keys of several cores, or of another core, on its client's core: with the engines of those cores locked.
+//!
+//! ```text
+//!   the cores of its keys; all, if a script builds key names --> lock them --> execute their pending batches --> run --> unlock
+//!
+//!   a key is locked for a moment; a batch needs its owner --> the client tries again, for `RETRY_MS`
+//!   a value is cold or long, or has an upstream; memory is short; a disk is behind;
+//!   a pop finds nothing; a script is slow before its first write --> the transaction thread, which can wait
+//! ```
+//!
+//! Lives here: the cores of a request, its obstacles, and `WATCH`. Not here: the locks (`mesh::engine_locks`), the execution
+//! (`engine::commands::redis::locked`), the transaction thread (`node::redis::txn`).
+
+use super::txn;
+use crate::buffer::Buffer;
+use crate::call::batch::{self, reach};
+use crate::call::scripts::Reach;
+use crate::call::words::with_words;
+use crate::call::{Answer, Protocol, Registry, monitor};
+use crate::command::{Call, Reply};
+use crate::engine::{Engine, EngineSet, LockedRun, OWNERS_MAX, Origin, Ran};
+use crate::key::{Key, KeyName};
+use crate::observe::slow::SlowCall;
+use crate::protocol::{Framing, Head};
+use crate::routing::{Reader, Routes};
+use crate::runtime::connection::client::{ClientState, Requester};
+use crate::runtime::connection::dispatch::Outcome;
+use crate::runtime::context::{Context, Executor};
+use crate::runtime::mesh::{CoreSet, Locks};
+use crate::runtime::shared::sequencer_faults::OrderFault;
+use crate::runtime::shared::watches::{REFUSED, Seen, Watch, Watches};
+
+/// A request that may need the engines of other cores.
+#[derive(Clone, Copy)]
+pub(in crate::runtime::connection) enum Request<'a> {
+    Call { call: Call, words: &'a [u8] },
+    Exec { batch: &'a [u8], is_resp3: bool, watches: bool },
+    Watch { database: u8, words: &'a [u8], is_line: bool },
+    Unwatch,
+}
+
+/// The reason why a request was not executed. It has had no effect.
+#[derive(Clone, Copy, PartialEq)]
+enum Obstacle {
+    /// It ends within a few turns of another thread.
+    Brief,
+    /// Another core's long script has locked an engine. On the thread, the request would get no `BUSY` once that is due.
+    LongScript,
+    Lasting,
+}
+
+/// A request, with the facts that are known before its engines are locked.
+struct Plan<'a> {
+    request: Request<'a>,
+    registry: &'static Registry,
+    /// The connection's watch, if the request concerns it.
+    watch: Option<Watch>,
+    cores: CoreSet,
+    /// The ids of the databases in which it may access any key.
+    open_databases: Vec<u8>,
+    writes: bool,
+    /// A command takes time by the size of its keys.
+    reads_whole_keys: bool,
+    renames: bool,
+}
+
+/// Executes a request of a Redis client and answers it, or lets it wait. `None` if it must go to the transaction thread.
+pub(in crate::runtime::connection) fn execute(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    request: Request<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Option<Outcome> {
+    // A monitor must get the client's own line before those of its script, and the thread notes the reads of tracking clients.
+    let is_usual = matches!(framing.head, Head::Resp(_)) && requester.identity.tracking.is_none() && !monitor::is_on();
+    if !(is_usual && client.replies.is_empty() && context.shard.cluster.is_none() && context.shard.engine.may_be_offered()) {
+        return None;
+    }
+    let mut ran = Ran { reply: std::mem::take(&mut context.mesh.access.reply), events: Vec::new() };
+    let outcome = match attempt(request, requester, context, &mut ran) {
+        Ok(()) => {
+            answer(client, requester, (request, &ran.reply), framing, context, output);
+            Some(Outcome::Done)
+        }
+        Err(Obstacle::Brief) if context.at < *client.input.starved_since.get_or_insert(context.at) + RETRY_MS => {
+            return Some(Outcome::Blocked);
+        }
+        Err(Obstacle::LongScript) if !context.mesh.shared.services.scripts.runs.has_busy() => return Some(Outcome::Blocked),
+        Err(_) => None,
+    };
+    client.input.starved_since = None;
+    if ran.reply.capacity() <= REPLY_KEPT_BYTES_MAX {
+        ran.reply.clear();
+        context.mesh.access.reply = ran.reply;
+    }
+    outcome
+}
+
+fn attempt(request: Request<'_>, requester: &Requester<'_>, context: &mut Context, ran: &mut Ran) -> Result<(), Obstacle> {
+    let reader: Reader = (context.shard.id, requester.id, requester.generation);
+    let has_watch = !matches!(request, Request::Call { .. } | Request::Exec { watches: false, .. });
+    let watches = &context.mesh.shared.services.watches;
+    if has_watch && watches.has_ending(reader.0) {
+        return Err(Obstacle::Brief);
+    }
+    let mut plan = Plan::new(request, context.protocol.registry, has_watch.then(|| watches.take(reader)));
+    let done = plan.complete(context).and_then(|()| run(&mut plan, requester.descriptor, context, ran));
+    plan.watch.into_iter().for_each(|watch| context.mesh.shared.services.watches.put(reader, watch));
+    done
+}
+
+fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -> Result<(), Obstacle> {
+    // The events of this client's earlier commands go first.
+    context.tell_changes();
+    let Context { mesh, shard, commands, now, protocol, .. } = context;
+    let (origin, routes, watches) =
+        (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services.watches);
+    let (cores, may_execute) = (plan.cores, !shard.observer.is_on());
+    let index_of = |name: &[u8], database: u8| cores.rank(core_of(routes, Key::named(name, database)));
+    let work = |locks: &mut Locks<'_>| {
+        let mut executor = Executor { counters: &mut shard.counters, commands, options: protocol, now: *now };
+        for (core, engine) in locks.engines() {
+            engine.count_uses(*now);
+            if engine.is_frozen() {
+                return Err(Obstacle::LongScript);
+            }
+            if !engine.may_be_offered() || (plan.writes && engine.may_write().is_err()) {
+                return Err(Obstacle::Lasting);
+            }
+            if may_execute && mesh.sequencer.is_pending(core) {
+                mesh.sequencer.execute_pending(core, engine, &mut executor);
+            }
+        }
+        // A batch takes effect when it is submitted, and may have been executed on other cores.
+        if locks.engines().any(|(core, _)| mesh.sequencer.is_pending(core)) {
+            return Err(Obstacle::Brief);
+        }
+        plan.check_keys(locks, &index_of)?;
+        plan.execute(locks, &index_of, origin, watches, ran)?;
+        locks.tell(std::mem::take(&mut ran.events));
+        Ok(())
+    };
+    mesh.access.with_locks(&mut shard.engine, cores, work).unwrap_or(Err(Obstacle::Lasting))
+}
+
+/// Counts an executed request, and sends its reply.
+fn answer(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (request, reply): (Request<'_>, &[u8]),
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) {
+    let (reply, registry) = (Reply::Encoded(reply), context.protocol.registry);
+    match request {
+        Request::Call { call, words } => {
+            let has_failed = super::count_error(&reply, framing, &mut context.commands);
+            context.commands.count(call.number.into(), has_failed);
+            context.note_long(requester.descriptor, || with_words(words, call.is_line, SlowCall::kept));
+        }
+        Request::Exec { batch, .. } => {
+            super::count(&reply, framing, context);
+            context.note_long(requester.descriptor, || SlowCall::of_transaction(batch::names(registry, batch)));
+        }
+        Request::Watch { .. } | Request::Unwatch => super::count(&reply, framing, context),
+    }
+    client.answer(framing, b"", &reply, output);
+}
+
+impl<'a> Plan<'a> {
+    fn new(request: Request<'a>, registry: &'static Registry, watch: Option<Watch>) -> Self {
+        let (cores, open_databases) = Default::default();
+        Self { request, registry, watch, cores, open_databases, writes: false, reads_whole_keys: false, renames: false }
+    }
+
+    /// Finds the cores of the request, and the needs of its commands.
+    fn complete(&mut self, context: &Context) -> Result<(), Obstacle> {
+        let (services, routes) = (&context.mesh.shared.services, &context.shard.routes);
+        for (call, words) in self.request.calls() {
+            let reach = reach::of_call(self.registry, &services.scripts, call, words).unwrap_or(Reach::Closed);
+            if reach == Reach::Node || call.is_tracked || txn::needs_thread(context, call, words) {
+                return Err(Obstacle::Lasting);
+            }
+            let name = self.registry.spec(call.number).map_or("", |spec| spec.name);
+            self.open_databases.extend((reach != Reach::Closed).then_some(call.database));
+            self.writes |= call.writes;
+            self.reads_whole_keys |= reads_whole_keys(name);
+            self.renames |= name.starts_with("rename");
+        }
+        let (engine, mut cores, mut keys_count) = (&context.shard.engine, CoreSet::default(), 0);
+        let mut meets_upstream = engine.has_upstreams() && self.open_databases.contains(&0);
+        self.each_key(|name, database| {
+            let key = Key::named(name, database);
+            cores.insert(core_of(routes, key));
+            meets_upstream |= key.is_some_and(|key| engine.key_has_upstream(&key));
+            keys_count += 1;
+        });
+        if !self.open_databases.is_empty() {
+            (0..routes.cores_count()).for_each(|core| cores.insert(core.into()));
+        } else if cores.is_empty() {
+            cores.insert(context.shard.id.0.into());
+        }
+        self.cores = cores;
+        let is_own = cores.members().eq([usize::from(context.shard.id.0)]);
+        let are_offered = is_own || (context.mesh.access.borrows() && services.has_event_loop());
+        let is_short = keys_count <= KEYS_MAX && cores.count() <= OWNERS_MAX;
+        let is_refused = self.watch.as_ref().is_some_and(|watch| watch.is_refused);
+        if are_offered && is_short && !(is_refused || meets_upstream) { Ok(()) } else { Err(Obstacle::Lasting) }
+    }
+
+    /// Visits the name and database id of each key that the request names, or that its connection watches.
+    fn each_key(&self, mut visit: impl FnMut(&[u8], u8)) {
+        for (call, words) in self.request.calls() {
+            // A command whose keys cannot be determined returns its error when it runs.
+            _ = batch::each_key(self.registry, call, words, |database, name| visit(name, database));
+        }
+        if let Request::Watch { database, words, is_line } = self.request {
+            return with_words(words, is_line, |words| words.iter().skip(1).for_each(|name| visit(name, database)));
+        }
+        self.watch.iter().flat_map(|watch| watch.keys.keys()).for_each(|key| visit(&key.name, key.database));
+    }
+
+    /// Fails if a key is locked, lies on flash, or would keep the owners waiting for long.
+    fn check_keys(&self, locks: &mut Locks<'_>, index_of: &dyn Fn(&[u8], u8) -> usize) -> Result<(), Obstacle> {
+        let (mut has_locks, mut has_stubs) = (false, false);
+        for (_, engine) in locks.engines() {
+            if self.open_databases.iter().any(|&database| engine.has_loans_in(database)) {
+                return Err(Obstacle::Brief);
+            }
+            (has_locks, has_stubs) = (has_locks | engine.has_locked_keys(), has_stubs | engine.has_stubs());
+        }
+        // The thread syncs the target of a RENAME before it deletes the source, which is in another log.
+        let needs_sync = self.renames && self.cores.count() > 1 && locks.first().has_journal();
+        if needs_sync || (has_stubs && !self.open_databases.is_empty()) {
+            return Err(Obstacle::Lasting);
+        }
+        let (mut is_locked, mut is_cold, mut bytes) = (false, false, 0);
+        if has_locks || has_stubs || self.reads_whole_keys {
+            self.each_key(|name, database| {
+                let engine: &mut Engine = locks.get(index_of(name, database));
+                is_locked |= has_locks && Key::named(name, database).is_some_and(|key| engine.is_key_locked(key.whole_hash()));
+                is_cold |= has_stubs && engine.is_name_cold(name, database);
+                bytes += if self.reads_whole_keys { engine.bytes_of_name(name, database) } else { 0 };
+            });
+        }
+        match () {
+            () if is_cold || bytes > WHOLE_KEYS_BYTES_MAX => Err(Obstacle::Lasting),
+            () if is_locked => Err(Obstacle::Brief),
+            () => Ok(()),
+        }
+    }
+
+    fn execute(
+        &mut self,
+        locks: &mut Locks<'_>,
+        index_of: &dyn Fn(&[u8], u8) -> usize,
+        origin: Origin,
+        watches: &Watches,
+        ran: &mut Ran,
+    ) -> Result<(), Obstacle> {
+        match self.request {
+            Request::Call { call, words } => {
+                LockedRun::new(locks, index_of, origin).call(call, words, ran).then_some(()).ok_or(Obstacle::Lasting)?;
+            }
+            Request::Exec { is_resp3, .. } if self.is_watch_broken(locks, index_of, origin) => {
+                Answer::new(&mut ran.reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }).null_array();
+            }
+            Request::Exec { batch, .. } => {
+                LockedRun::new(locks, index_of, origin).transact(batch, ran).then_some(()).ok_or(Obstacle::Lasting)?;
+            }
+            Request::Unwatch => ran.reply.extend_from_slice(OK),
+            Request::Watch { .. } => {
+                let mut keys = Vec::new();
+                self.each_key(|name, database| keys.push(KeyName { database, name: name.into() }));
+                let watch = self.watch.get_or_insert_default();
+                let is_admitted = watches.admit(watch, &mut keys);
+                for key in keys.into_iter().filter(|_| is_admitted) {
+                    let seen = Seen::begin(locks.get(index_of(&key.name, key.database)), &key, origin.now);
+                    watch.keys.insert(key, seen);
+                }
+                ran.reply.extend_from_slice(if is_admitted { OK } else { REFUSED });
+                return Ok(());
+            }
+        }
+        let counted =
+            self.watch.take().into_iter().flat_map(|watch| watch.keys).filter(|(_, seen)| seen.writes_count.is_some());
+        counted.for_each(|(key, _)| locks.get(index_of(&key.name, key.database)).stop_watching(key.hash()));
+        Ok(())
+    }
+
+    fn is_watch_broken(&self, locks: &mut Locks<'_>, index_of: &dyn Fn(&[u8], u8) -> usize, origin: Origin) -> bool {
+        let has_changed = |(key, seen): (&KeyName, &Seen)| {
+            let engine = locks.get(index_of(&key.name, key.database));
+            engine.version_of_name(&key.name, key.database, origin.now) != seen.version || seen.was_created(engine, key.hash())
+        };
+        self.watch.iter().flat_map(|watch| &watch.keys).any(has_changed) && !OrderFault::BlindWatch.is_planted()
+    }
+}
+
+impl<'a> Request<'a> {
+    fn calls(self) -> impl Iterator<Item = (Call, &'a [u8])> {
+        let (single, batch) = match self {
+            Self::Call { call, words } => (Some((call, words)), &[][..]),
+            Self::Exec { batch, .. } => (None, batch),
+            Self::Watch { .. } | Self::Unwatch => (None, &[][..]),
+        };
+        single.into_iter().chain(batch::calls(batch))
+    }
+}
+
+/// A name that is no key fails in any engine.
+fn core_of(routes: &Routes, key: Option<Key<'_>>) -> usize {
+    key.map_or(0, |key| routes.core_of(key.hash).0.into())
+}
+
+/// Whether a command on several keys takes time by their size.
+fn reads_whole_keys(name: &str) -> bool {
+    matches!(name.strip_prefix(['s', 'z']), Some(rest) if ["union", "inter", "diff", "ort"].iter().any(|stem| rest.starts_with(stem)))
+        || name.starts_with("geo")
+        || matches!(name, "bitop" | "copy" | "lcs" | "mget" | "pfcount" | "pfmerge" | "rename" | "renamenx" | "zrangestore")
+}
+
+const OK: &[u8] = b"+OK\r\n";
+/// The time for which a request tries again, in milliseconds. On the thread it locks its keys, and others then meet those locks.
+const RETRY_MS: u64 = 8;
+/// The most keys of a request on locked engines: about a millisecond.
+const KEYS_MAX: usize = 2048;
+/// The most bytes of the keys of such a request, if a command reads them whole: about a millisecond.
+const WHOLE_KEYS_BYTES_MAX: usize = 256 << 10;
+/// The longest buffer that is kept for the next reply, in bytes.
+const REPLY_KEPT_BYTES_MAX: usize = 64 << 10;
