@@ -5,8 +5,8 @@
 //!                                                            +--owner is back--> RECALLED --the loan ends--> KEPT
 //! ```
 //!
-//! A borrower never waits: where its one attempt fails, it sends a message. The owner waits only if it comes back during a loan, which
-//! lasts for one command.
+//! An attempt to borrow never waits: the borrower sends a message instead, or asks for the engine (`engine_locks`). The owner waits only if
+//! it comes back during a loan, which lasts for one request.
 //!
 //! Lives here: these states. Not here: what is offered, and when (`access`).
 //! Unsafe lives here: a borrower reaches the value through a pointer; the state keeps it apart from the owner and from other borrowers.

@@ -8,8 +8,8 @@
 //!   core <--reply----        <--done---------
 //! ```
 //!
-//! The thread executes one request at a time, so requests cannot deadlock. A command or transaction whose keys are all on one
-//! core never comes here: that core executes it. Cores never wait for this thread; only commands on lent keys do.
+//! The thread executes one request at a time, so requests cannot deadlock. A standalone node's cores execute most requests themselves,
+//! and leave it those that may have to wait. Cores never wait for this thread; only commands on lent keys do.
 //!
 //! `local` borrows the keys of a standalone node, through `engines`, and `ring` locks those of a ring. `blocking` serves blocked
 //! clients, `scripts` runs scripts, `watches` implements `WATCH`, and `tracking` notes reads for `CLIENT TRACKING`. `mixed`

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   queued --> transaction --EXEC--> one core, `txn::split`, `multi_core`, or the transaction thread (`node::redis::txn`)
-//!   SUBSCRIBE --> the connection's subscriptions <-- messages from `node::redis::pubsub`
+//!   SUBSCRIBE --> the connection's subscriptions <-- messages from `shared::broker`
 //! ```
 //!
 //! This code is kept apart, so that the path that every client needs fits on one screen.
@@ -104,7 +104,6 @@ pub(super) fn execute(
         let question = Question { name, words, is_line, is_resp3, database };
         return Some(dispatch::ask_control(client, requester, &Control::Server(question), framing, context));
     }
-    // A core answers other cores at once and never waits for them, so such commands go to the transaction thread.
     let is_elsewhere = match context.shard.cluster.is_some() {
         true if call.is_tracked => {
             !tracking::watch_single(context, call, command, (context.shard.id, requester.id, requester.generation))

@@ -107,7 +107,7 @@ fn numbered(word: &str, number: &str) -> String {
 
 #[test]
 fn a_transaction_tells_the_idle_time_of_keys_and_leaves_it() {
-    let server = start("--cores 4 --maxmemory 64mb");
+    let server = start("--cores 4");
     let mut client = connect(&server);
     client.ask(&super::mset(8, "v"));
     let asks: String = (0..8).map(|number| format!("OBJECT IDLETIME k{number}; ")).collect();

@@ -5,7 +5,7 @@
 //!   a message for a  -->  [message, a, hello]                          arrays in RESP2, pushes in RESP3
 //! ```
 //!
-//! `publish` sends published messages to the pub/sub thread, and `deliveries` limits how many a core delivers in one turn.
+//! `publish` passes published messages on, and `deliveries` limits how many a core delivers in one turn.
 //!
 //! Lives here: one connection's subscriptions, and the format of its messages. Not here: the table of all subscribers
 //! (`shared::broker`).
@@ -95,7 +95,7 @@ impl Listening {
         self.channels.iter().all(BTreeSet::is_empty)
     }
 
-    /// Subscribes or unsubscribes, writes the reply, and passes each change to `tell` for the pub/sub thread.
+    /// Subscribes or unsubscribes, writes the reply, and passes each change to `tell` for the broker.
     pub fn change(
         &mut self,
         request: Channels<'_>,

@@ -4,7 +4,7 @@
 //!   MULTI  SET a 1  INCR a  EXEC      queued here --> all keys on one core, none watched: that core executes them
 //!                                                     (in a ring: if it is this core, and no key involves another node)
 //!                                                 --> one key per command, on a standalone node: see `split`
-//!                                                 --> else: the transaction thread (`node::redis::txn`)
+//!                                                 --> else: locked engines (`multi_core`), or the transaction thread (`node::redis::txn`)
 //! ```
 //!
 //! `split` runs a transaction on several cores without locks. `postponed` runs its commands about the connection, such as `SELECT`.

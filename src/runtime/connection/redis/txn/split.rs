@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The cores do not coordinate, so the client's core admits the transaction for all of them: memory is not short, and their disks take
-//! writes. Each part then passes those limits. Otherwise the transaction goes to the transaction thread (`node::redis::txn`). So does
+//! writes. Each part then passes those limits. Otherwise the transaction takes the general way (`redis::multi_core`). So does
 //! one with a watch, a script or a multi-key command.
 //!
 //! Lives here: which transactions are split, and how. Not here: staging and executing the parts (`pipeline_order`, `sequencer`).
@@ -157,7 +157,7 @@ fn only_key(call: Call, words: &[u8], context: &Context) -> Option<Hashes> {
     })
 }
 
-/// Reads that count as writes because of their `STORE` option. Only the transaction thread bounds a whole transaction's replies.
+/// Reads that count as writes because of their `STORE` option. The parts of a split transaction share no bound on their replies.
 const LONG_WRITES: [&str; 2] = ["georadius", "georadiusbymember"];
 /// The most commands of a transaction that is split.
 const COMMANDS_MAX: usize = 128;
