@@ -137,7 +137,7 @@ fn the_commands_of_other_threads_are_timed() {
         ("KEYS x*", "KEYS x*"),
         ("RANDOMKEY", "RANDOMKEY"),
         ("SUNIONSTORE a b c d e f", "SUNIONSTORE a b c d e f"),
-        ("WATCH a; MULTI; INCR a; GET b; EXEC", "EXEC incr get"),
+        ("WATCH a b c d e f; MULTI; INCR a; GET b; EXEC", "EXEC incr get"),
     ] {
         client.ask(&format!("SLOWLOG RESET; {commands}"));
         assert_eq!(client.ask("SLOWLOG GET").matches(entry).count(), 1, "{commands}");

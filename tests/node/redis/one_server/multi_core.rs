@@ -234,9 +234,10 @@ fn a_long_script_in_a_transaction_is_killed_from_a_core_that_it_has_locked() {
     runner.ask(&format!("CONFIG SET busy-reply-threshold 1; MULTI; SET {own} 1; SET {foreign} 1"));
     assert_eq!(runner.call(&["EVAL", "while true do end", "0"]), "QUEUED");
     runner.send("EXEC");
-    until(|| other.ask("EVAL return(redis.call('exists','k'..0)) 0").starts_with("BUSY"));
-    for key in [&own, &foreign] {
-        assert!(other.ask(&format!("GET {key}")).starts_with("BUSY"));
+    // A request that has left its core before the threshold would wait for the script's end.
+    until(|| other.ask(&format!("GET {foreign}")).starts_with("BUSY"));
+    for command in [&format!("GET {own}")[..], "EVAL return(redis.call('exists','k'..0)) 0"] {
+        assert!(other.ask(command).starts_with("BUSY"), "{command}");
     }
     assert_eq!(other.ask("PING; SCRIPT KILL"), "PONG; OK");
     assert!(runner.answer().starts_with("OK OK ERR Script killed by user"));
