@@ -394,7 +394,7 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
         return reply::finish(turn, id);
     }
     if was_seen {
-        return if has_slow_rival(turn, id) { reply::finish(turn, id) } else { reply::fail(turn, id, Error::Interrupted) };
+        return if has_rival(turn, id) { reply::finish(turn, id) } else { reply::fail(turn, id, Error::Interrupted) };
     }
     let Some(op) = turn.op(id) else { return };
     op.conflicts += 1;
@@ -408,16 +408,19 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
-/// Whether a request is a plain write of a cached key that has an owner on probation. That owner serves its own clients, as in a split,
-/// and the later write wins: had its replica been a moment slower, this write would be acknowledged already.
+/// Whether a request is a plain write of a cached key that has an owner on probation, or one that is unreachable and has not announced
+/// its stop. That owner may serve its own clients, as in a split, and the later write wins: had its replica been a moment slower, this
+/// write would be acknowledged already.
 #[cold]
-fn has_slow_rival(turn: &mut Turn<'_>, id: OperationId) -> bool {
+fn has_rival(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let Some(hash) = turn.op(id).filter(|op| op.effect == Effect::Write).map(|op| op.hash) else { return false };
     let is_kept =
         |turn: &mut Turn<'_>, execute: &Execute<'_>| with_plain_key(&execute.command, |key| turn.engine.is_precious(key));
     let owners = turn.owners(turn.bucket_of(hash));
-    owners.iter().any(|&owner| owner != turn.me() && turn.cluster.links.is_on_probation(owner))
-        && with_command(turn, id, is_kept) == Some(false)
+    let (links, buckets) = (&turn.cluster.links, turn.buckets());
+    let is_rival =
+        |owner| links.is_on_probation(owner) || (links.is_known_away(owner, hash, buckets) && !links.has_ended(owner));
+    owners.iter().any(|&owner| owner != turn.me() && is_rival(owner)) && with_command(turn, id, is_kept) == Some(false)
 }
 
 /// Whether a write that has lost a conflict counts as earlier than a flush that began meanwhile, and has removed it everywhere.

@@ -364,6 +364,12 @@ fn the_writes_of_a_slow_node_fail_no_set_at_the_others() {
     assert_eq!(run(130_000_445), [""; 0]);
 }
 
+/// Symptom: as above, when both ends of a broken link wrote the key. Cure: the same beside any owner that is unreachable.
+#[test]
+fn the_ends_of_a_broken_link_fail_no_set_at_the_others() {
+    assert_eq!(run(160_002_803), [""; 0]);
+}
+
 /// Symptom: one core refused kept keys for 5 s after a node of an older release had returned from a pause. Cause: it had put that node on
 /// probation, which only a newer one can shorten.
 #[test]
