@@ -534,20 +534,20 @@ impl Engine {
         is_chosen: impl Fn(&[u8]) -> bool,
         visit: &mut dyn FnMut(Entry<'_>),
     ) -> Option<Cursor> {
-        let seconds = now.seconds();
         self.advance(now);
         self.show_all();
         self.walk_lines(cursor, now, budget, &mut |engine, slot| {
-            let record = engine.log.record(slot.location());
-            if !record.is_tombstone()
-                && !record.unreadable(seconds, engine.fence)
-                && !record.has_ended(now)
-                && !engine.is_covered(record)
-                && is_chosen(record.key())
-            {
-                visit(Entry { key: record.key(), item: engine.item(slot, seconds) });
-            }
+            engine.readable_entry(slot, now).filter(|entry| is_chosen(entry.key)).into_iter().for_each(&mut *visit);
         })
+    }
+
+    /// The item of a slot, unless it is a tombstone, or has expired or was flushed.
+    #[inline]
+    fn readable_entry(&self, slot: store::index::Slot, now: Timestamp) -> Option<Entry<'_>> {
+        let (record, seconds) = (self.log.record(slot.location()), now.seconds());
+        let is_hidden =
+            record.is_tombstone() || record.unreadable(seconds, self.fence) || record.has_ended(now) || self.is_covered(record);
+        (!is_hidden).then(|| Entry { key: record.key(), item: self.item(slot, seconds) })
     }
 
     /// The figures now. O(1).

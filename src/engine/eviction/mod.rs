@@ -328,7 +328,7 @@ impl Engine {
 
     /// The hash of the record at a location.
     #[inline]
-    pub(super) fn hash_at(&self, location: Location) -> u64 {
+    pub(in crate::engine) fn hash_at(&self, location: Location) -> u64 {
         self.index.hash(&Key::new(self.log.record(location).key()))
     }
 
@@ -366,7 +366,7 @@ impl Engine {
     pub(super) fn remove_as(&mut self, found: Found, hash: u64, ghost: Option<Ghost>) {
         self.unschedule_fields(found.location);
         let record = self.log.record(found.location);
-        self.counts.remove(record);
+        self.counts.remove(record, hash);
         if record.is_tombstone() {
             self.uncount_tombstone(found.location);
         } else if record.is_extended() {

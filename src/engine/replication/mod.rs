@@ -583,7 +583,7 @@ impl Engine {
         let target = self.log.append(queue, group, bytes, expiry, version);
         let stamp = Stamp { version, expiry, stale: false, token_sent: false };
         shape.write(self.log.room_mut(target, bytes), &key, stamp);
-        self.counts.remove(self.log.record(found.location));
+        self.counts.remove(self.log.record(found.location), self.hash_at(found.location));
         if is_trace {
             self.uncount_tombstone(found.location);
         }

@@ -7,12 +7,17 @@
 //! A new key costs an addition, and an overwrite a comparison. An expired key counts until it is removed, as in Redis; a request
 //! for the counts starts a crawl that removes such keys.
 //!
-//! Lives here: the counts. Not here: the crawl (`eviction::crawler`), sums over cores and nodes (`node::redis`).
+//! A small database also has a roster, the hashes of its keys, so that `KEYS` and `FLUSHDB` find them among many others. A database that
+//! outgrows its roster has none until it is empty again.
+//!
+//! Lives here: the counts and the rosters. Not here: the crawl (`eviction::crawler`), sums over cores and nodes (`node::redis`).
+
+use std::collections::HashSet;
 
 use super::item::Record;
 use super::segment::NEVER_S;
 use super::write::Write;
-use crate::engine::Engine;
+use crate::engine::{Engine, Entry};
 use crate::key::{database_of, losers};
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
@@ -41,6 +46,8 @@ pub struct KeyCount {
 pub(in crate::engine) struct Counts {
     /// By database id; `ttl_s` is as of the Unix epoch.
     places: Box<[KeyCount; PLACES_COUNT]>,
+    /// By database id, up to the highest that has had keys. A roster is complete if it is as long as its count of keys.
+    rosters: Vec<HashSet<u64, ahash::RandomState>>,
     /// Records below this version were flushed, and are not counted.
     floor: Version,
     /// No counted key has an earlier expiry; 0 where flushed keys may be counted.
@@ -76,6 +83,23 @@ impl Engine {
         self.counts.keys_in(place) > 0
     }
 
+    /// Visits all readable items of the database with this id at once. False, without a visit, unless it is small beside the others.
+    pub(crate) fn walk_roster(&mut self, place: u8, now: Timestamp, visit: &mut dyn FnMut(Entry<'_>)) -> bool {
+        self.advance(now);
+        let Some(roster) = self.counts.roster(place).filter(|_| self.index.live >= ROSTER_WALKED_ITEMS_MIN) else {
+            return false;
+        };
+        for &hash in roster {
+            let is_it = |location| database_of(self.log.record(location).key()).0 == place && self.hash_at(location) == hash;
+            self.index
+                .find(hash, is_it)
+                .and_then(|place| self.readable_entry(self.index.slot(place), now))
+                .into_iter()
+                .for_each(&mut *visit);
+        }
+        true
+    }
+
     /// Recounts all keys, and panics if the running counts differ.
     pub(in crate::engine) fn verify_counts(&self) {
         let mut counts = Counts::default();
@@ -83,7 +107,9 @@ impl Engine {
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
                 if self.counts.includes(record) {
-                    counts.add_key(record.key(), record.expiry());
+                    let hash = self.hash_at(slot.location());
+                    counts.add_key(record.key(), hash, record.expiry());
+                    assert!(self.counts.roster(database_of(record.key()).0).is_none_or(|roster| roster.contains(&hash)));
                 }
             });
         }
@@ -95,7 +121,7 @@ impl Engine {
 impl Default for Counts {
     fn default() -> Self {
         let places = Box::new([KeyCount::default(); PLACES_COUNT]);
-        Self { places, floor: Version::NONE, earliest_s: NEVER_S, earliest_crawled_s: NEVER_S }
+        Self { places, rosters: Vec::new(), floor: Version::NONE, earliest_s: NEVER_S, earliest_crawled_s: NEVER_S }
     }
 }
 
@@ -104,7 +130,7 @@ impl Counts {
     #[inline]
     pub fn add(&mut self, write: &Write<'_>) {
         if !write.tombstone {
-            self.add_key(write.key, write.expiry);
+            self.add_key(write.key, write.hash, write.expiry);
         }
     }
 
@@ -112,7 +138,7 @@ impl Counts {
     #[inline]
     pub fn replace(&mut self, old: Record<'_>, write: &Write<'_>) {
         if write.tombstone {
-            self.remove(old);
+            self.remove(old, write.hash);
         } else if old.expiry() != write.expiry {
             self.move_expiry(write.key, old.expiry(), write.expiry);
         }
@@ -138,11 +164,15 @@ impl Counts {
         (0..=u8::MAX).zip(self.places.iter()).filter(|(_, count)| count.expires > 0).map(|(place, _)| place)
     }
 
-    /// Subtracts a record that leaves the index.
+    /// Subtracts a record that leaves the index, where it has this hash.
     #[inline]
-    pub fn remove(&mut self, record: Record<'_>) {
+    pub fn remove(&mut self, record: Record<'_>, hash: u64) {
         if self.includes(record) {
-            self.of(record.key()).keys -= 1;
+            let place = usize::from(database_of(record.key()).0);
+            self.places[place].keys -= 1;
+            if let Some(roster) = self.rosters.get_mut(place).filter(|roster| !roster.is_empty()) {
+                roster.remove(&hash);
+            }
             self.move_expiry(record.key(), record.expiry(), Expiry::NEVER);
         }
     }
@@ -152,6 +182,7 @@ impl Counts {
     pub fn flush(&mut self, fence: Version, last_version: Version) {
         if fence > last_version {
             self.places.fill(KeyCount::default());
+            self.rosters.clear();
             (self.floor, self.earliest_s) = (fence, NEVER_S);
         } else {
             (self.earliest_s, self.earliest_crawled_s) = (0, 0);
@@ -164,9 +195,33 @@ impl Counts {
     }
 
     #[inline]
-    fn add_key(&mut self, key: &[u8], expiry: Expiry) {
-        self.of(key).keys += 1;
+    fn add_key(&mut self, key: &[u8], hash: u64, expiry: Expiry) {
+        let place = database_of(key).0;
+        if self.keys_in(place) <= ROSTER_KEYS_MAX {
+            self.enrol(place, hash);
+        }
+        self.places[usize::from(place)].keys += 1;
         self.move_expiry(key, Expiry::NEVER, expiry);
+    }
+
+    /// Adds a key that is not counted yet to the roster of its database, or drops a roster that is full or incomplete.
+    #[inline(never)]
+    fn enrol(&mut self, place: u8, hash: u64) {
+        let (index, count) = (usize::from(place), self.keys_in(place));
+        if self.rosters.len() <= index {
+            self.rosters.resize_with(index + 1, HashSet::default);
+        }
+        let roster = &mut self.rosters[index];
+        if roster.len() as u64 == count && count < ROSTER_KEYS_MAX {
+            roster.insert(hash);
+        } else {
+            roster.clear();
+            roster.shrink_to_fit();
+        }
+    }
+
+    fn roster(&self, place: u8) -> Option<&HashSet<u64, ahash::RandomState>> {
+        self.rosters.get(usize::from(place)).filter(|roster| roster.len() as u64 == self.keys_in(place))
     }
 
     #[inline]
@@ -192,3 +247,7 @@ impl Counts {
 
 /// Number of database ids, which are one byte.
 const PLACES_COUNT: usize = 256;
+/// The most keys of a roster, which then takes 5 to 9 KiB.
+const ROSTER_KEYS_MAX: u64 = 448;
+/// With fewer items, a walk over the whole index is as quick, and honours the `COUNT` of a `SCAN`.
+const ROSTER_WALKED_ITEMS_MIN: usize = 4096;

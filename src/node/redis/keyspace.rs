@@ -650,6 +650,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
         };
         next = match look.names_of {
             Some(key::losers::PLACE) => engine.walk_losers(from, now, budget, &mut visit),
+            Some(database) if from == Cursor::default() && engine.walk_roster(database, now, &mut visit) => None,
             _ => exact::walk(engine, (from, lines_count), now, budget, &mut visit),
         };
     }

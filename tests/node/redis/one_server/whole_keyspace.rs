@@ -89,6 +89,28 @@ fn a_crash_keeps_a_transaction_with_a_flush_whole() {
 }
 
 /// Symptom: commands about an empty database took as long as a walk over all others.
+/// Symptom: KEYS, SCAN and FLUSHDB of one key took as long as for all keys of the node. Cure: a core knows the keys of a small database.
+#[test]
+fn a_small_database_is_found_without_a_walk_over_a_large_one() {
+    let server = start("--cores 2");
+    let mut client = connect(&server);
+    let fill = |client: &mut Redis, numbers: std::ops::Range<u32>| {
+        let pairs: String = numbers.map(|number| format!(" k{number} v")).collect();
+        assert_eq!(client.ask(&format!("MSET{pairs}")), "OK");
+    };
+    (0..20).for_each(|part| fill(&mut client, 1000 * part..1000 * (part + 1)));
+    client.ask("SELECT 1");
+    for _ in 0..2 {
+        assert_eq!(client.ask("MSET a 1 b 1 c 1; DEL b; RENAME c d; SET gone 1 PXAT 1; KEYS *"), "OK; 1; OK; OK; a d");
+        assert!(client.ask("SCAN 0").starts_with("0 "));
+        // The rosters overflow, and begin again after the flush.
+        fill(&mut client, 0..2000);
+        assert_eq!(client.ask("KEYS *").split(' ').count(), 2002);
+        assert_eq!(client.ask("FLUSHDB; DBSIZE"), "OK; 0");
+    }
+    assert_eq!(client.ask("SET a 1; FLUSHDB; DBSIZE; SELECT 0; DBSIZE"), "OK; OK; 0; OK; 20000");
+}
+
 #[test]
 fn a_scan_passes_over_the_cores_that_have_no_key_of_its_database() {
     let server = start("--cores 4");
