@@ -248,6 +248,11 @@ pub trait Keys {
         true
     }
 
+    /// Whether anybody listens to the keyspace events of this class.
+    fn tells_class(&self, _class: u8) -> bool {
+        self.tells_events()
+    }
+
     /// Whether anybody listens to the event `new`, which costs two more looks at each key of a write.
     fn tells_new_keys(&self) -> bool {
         false
@@ -474,7 +479,7 @@ impl Work<'_> {
 
     #[inline(never)]
     fn push_event(&mut self, class: u8, name: &'static str, key: &[u8]) {
-        if let Some(events) = self.events.as_mut().filter(|_| self.keys.tells_events()) {
+        if let Some(events) = self.events.as_mut().filter(|_| self.keys.tells_class(class)) {
             events.push(Event { class, name, database: self.keys.database(), key: key.into() });
         }
     }

@@ -93,7 +93,6 @@ use self::eviction::maintenance::Sweep;
 use self::eviction::queue_size::QueueSize;
 pub(crate) use self::eviction::volatile::Victims;
 use self::notify::Listeners;
-use self::notify::keyspace_events::Reaping;
 pub use self::notify::{Invalidated, Wanted};
 pub(crate) use self::replication::Contested;
 pub use self::replication::Walk;
@@ -244,8 +243,6 @@ pub struct Engine {
     has_unreadable: bool,
     /// `None` without an upstream that takes writes.
     unsaved: Option<Box<upstream::writes::Unsaved>>,
-    /// Keys that have ended are looked for.
-    reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
     has_long: bool,
     pub(crate) peers: replication::Peers,
@@ -415,7 +412,6 @@ impl Engine {
             flash: None,
             has_unreadable: false,
             unsaved: None,
-            reaping: None,
             has_long: false,
             peers: replication::Peers::default(),
             lookups: Lookups::default(),

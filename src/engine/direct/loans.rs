@@ -31,11 +31,10 @@ pub(crate) struct LoanStart {
 
 /// Methods for the owner.
 impl Engine {
-    /// Whether other threads may use this engine: no reply waits for a disk, a ring or a write to an upstream.
+    /// Whether other threads may use this engine: no reply waits for a disk or a ring. Keys of upstreams stay with the owner.
     pub(crate) fn may_be_offered(&self) -> bool {
         self.options.replication.is_none()
             && !(self.holds_answers() || self.near.is_on() || self.has_jobs_apart)
-            && self.unsaved.is_none()
             && self.evictions.is_none()
     }
 
@@ -107,8 +106,8 @@ impl Engine {
         if self.may_refuse && self.changes_count() != start.changes_count {
             self.note_unknown_dead();
         }
-        let (has_entries, is_urgent) =
-            (self.journal_position() != start.journal_position, self.has_news() || self.wants_tick());
+        let has_entries = self.journal_position() != start.journal_position;
+        let is_urgent = self.has_news() || self.wants_tick() || self.has_lost_unsaved();
         let Some(direct) = &mut self.direct else { return is_urgent };
         let needs_turn = is_urgent || (has_entries && !direct.owner.has_log_tick);
         if needs_turn {

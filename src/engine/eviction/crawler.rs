@@ -1,7 +1,8 @@
 //! Crawls the index to remove expired and flushed items, and the keys of deleted records, that lie among live items.
 //!
 //! ```text
-//!   keys are counted, a record is deleted, or writes are about to be refused --> first step at once --> a step each tick --> pause
+//!   keys are counted, a record is deleted, writes are about to be refused,
+//!   or clients want the event `expired`                                    --> first step at once --> a step each tick --> pause
 //! ```
 //!
 //! A cache needs no crawl, because such items are freed with their segment. So a crawl runs only on demand, and not before the
@@ -25,6 +26,8 @@ pub(in crate::engine) struct Crawl {
     ended: Timestamp,
     /// The dead items of one line.
     dead: Vec<Location>,
+    /// A crawl begins whenever a key may have expired.
+    pub is_continuous: bool,
 }
 
 impl Crawl {
@@ -36,8 +39,7 @@ impl Crawl {
 impl Engine {
     /// Starts a crawl if one is due. Returns whether all counted keys are readable now.
     pub(in crate::engine) fn start_crawl(&mut self, now: Timestamp) -> bool {
-        // A key may expire within the second before its stored expiry, which is rounded up.
-        if self.counts.earliest_s > now.seconds().0.saturating_add(1) {
+        if !self.may_have_dead(now) {
             return true;
         }
         let is_small = self.index.count <= FIRST_LINES;
@@ -46,6 +48,11 @@ impl Engine {
         }
         self.begin_crawl(now, FIRST_LINES);
         is_small
+    }
+
+    /// A key may expire within the second before its stored expiry, which is rounded up.
+    fn may_have_dead(&self, now: Timestamp) -> bool {
+        self.counts.earliest_s <= now.seconds().0.saturating_add(1)
     }
 
     pub(in crate::engine) fn has_crawl_paused(&self, now: Timestamp) -> bool {
@@ -59,15 +66,28 @@ impl Engine {
         self.crawl_lines(0, lines, now);
     }
 
-    /// Takes a step of the running crawl. False if there is none.
+    /// Takes a step of the running crawl, or begins a continuous one that is due. False if there is neither.
     pub(in crate::engine) fn continue_crawl(&mut self, now: Timestamp) -> bool {
-        self.crawl.line.map(|line| self.crawl_lines(line, TICK_LINES, now)).is_some()
+        match self.crawl.line {
+            Some(line) => self.crawl_lines(line, TICK_LINES, now),
+            None if self.crawl.is_continuous && self.is_next_crawl_due(now) => self.begin_crawl(now, TICK_LINES),
+            None => return false,
+        }
+        true
+    }
+
+    fn is_next_crawl_due(&self, now: Timestamp) -> bool {
+        self.may_have_dead(now)
+            && self.has_crawl_paused(now)
+            && now.unix_ms.abs_diff(self.crawl.ended.unix_ms) >= CONTINUOUS_PAUSE_MS_MIN
     }
 
     fn crawl_lines(&mut self, first: usize, count: usize, now: Timestamp) {
         let end = self.index.count.min(first + count);
         let mut dead = std::mem::take(&mut self.crawl.dead);
         for line in first..end {
+            // The records of a later line load meanwhile.
+            self.index.visit_line(line + AHEAD_LINES, |slot| self.log.prefetch(slot.location()));
             let (mut earliest_s, mut survivors) = (self.counts.earliest_crawled_s, Vec::new());
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
@@ -105,5 +125,9 @@ impl Engine {
 const FIRST_LINES: usize = 700;
 /// Lines of a step in a tick.
 pub(in crate::engine) const TICK_LINES: usize = 32;
+/// The distance at which records are prefetched, in lines.
+const AHEAD_LINES: usize = 2;
+/// The shortest pause between two continuous crawls.
+const CONTINUOUS_PAUSE_MS_MIN: u64 = 100;
 /// The pause between two crawls is one millisecond per this many lines. Their 600 keys, at a cache miss each, take 6 % of that.
 const LINES_PER_MS: usize = 100;

@@ -42,7 +42,6 @@ impl Engine {
         self.feed_index();
         let has_more = self.shrink_index(now)
             | self.log.leaving.shed()
-            | (self.reaping.is_some() && self.reap_ended(now))
             | (!self.fields.is_empty() && self.expire_fields(now))
             | self.continue_crawl(now)
             | self.sweep_covers(now)

@@ -1,42 +1,34 @@
 //! Produces keyspace events and tracking invalidations for commands, evictions and expiries.
 //!
 //! While there are listeners, commands of every protocol pass through here. Commands of the registry name their own events
-//! (`types`); all others get Redis's names here. Expired keys are usually removed late, so the engine scans for them while
+//! (`types`); all others get Redis's names here. Expired keys are usually removed late, so the crawler looks for them while
 //! clients want their events.
 //!
-//! Lives here: the engine's methods for listeners, events of plain writes, that scan.
+//! Lives here: the engine's methods for listeners, and the events of plain writes.
 //! Not here: subscriptions and pending notifications (`notify`).
 //! Events and their names are those of redis.io, *Redis keyspace notifications*.
 
 use crate::call::scripts::{Step, is_script};
 use crate::call::{Event, batch, flag};
 use crate::command::{Call, Command, Reply, StoreMode, Verb};
-use crate::engine::commands::memcached::Found;
 use crate::engine::store::segment::Location;
-use crate::engine::{Cursor, Engine, Invalidated, Wanted};
+use crate::engine::{Engine, Invalidated, Wanted};
 use crate::key::{Key, KeyBuffer, database_of};
 use crate::limits;
 use crate::routing::Reader;
 use crate::time::{Exptime, Timestamp};
 
-/// The progress of the scan for expired keys.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::engine) struct Reaping {
-    cursor: Cursor,
-    /// The time at which the next scan may begin.
-    pause_until_ms: u64,
-}
-
 impl Engine {
-    /// Turns keyspace events on or off. `reaps` turns the scan for expired keys on.
+    /// Turns keyspace events on or off. `reaps` makes the crawler remove keys soon after they expire.
     pub fn listen(&mut self, listens: bool, reaps: bool) {
         self.listeners.want_events(listens);
-        self.reaping = reaps.then(Reaping::default);
+        self.crawl.is_continuous = reaps;
     }
 
-    /// Turns the event `new` on or off.
-    pub(crate) fn listen_to_new_keys(&mut self, listens: bool) {
-        self.listeners.wants_new_keys = listens;
+    /// Narrows the events that `listen` has turned on to these classes of `notify-keyspace-events`.
+    pub(crate) fn listen_to_classes(&mut self, classes: &[u8]) {
+        self.listeners.want_classes(classes);
+        self.listeners.wants_new_keys = self.listeners.wants_class(b'n');
     }
 
     /// Sets the keys for which clients want invalidations.
@@ -235,45 +227,7 @@ impl Engine {
     pub(crate) fn take_lost_reads(&mut self) -> bool {
         self.listeners.take_lost_reads()
     }
-
-    /// Removes some expired keys, if clients want their events. Returns whether the scan has more work now.
-    #[cold]
-    pub(in crate::engine) fn reap_ended(&mut self, now: Timestamp) -> bool {
-        let Some(mut reaping) = self.reaping.take() else { return false };
-        let mut is_under_way = false;
-        if now.unix_ms >= reaping.pause_until_ms {
-            let (mut ended, walked) = (Vec::new(), self.walked);
-            let next = self.walk_lines(reaping.cursor, now, REAPED_AT_ONCE, &mut |engine, slot| {
-                let record = engine.log.record(slot.location());
-                if record.has_ended(now) && !record.is_tombstone() {
-                    ended.push(slot.location());
-                }
-            });
-            // This scan is independent of others: it begins again if the index has shrunk.
-            self.walked = walked;
-            for location in ended {
-                let hash = self.hash_at(location);
-                if let Some(place) = self.place_of(location, hash) {
-                    self.remove_unreadable(Found { place, location }, hash, now.seconds());
-                }
-            }
-            is_under_way = next.is_some();
-            reaping.cursor = next.unwrap_or_default();
-            if !is_under_way {
-                let pause_ms = (self.index.live as u64 / REAPED_PER_MS).max(REAP_PAUSE_MS);
-                reaping.pause_until_ms = now.unix_ms + pause_ms;
-            }
-        }
-        self.reaping = Some(reaping);
-        is_under_way
-    }
 }
 
 /// Marks the class of a pending event that no command has caused. Classes are ASCII, so the bit is free.
 const OF_COPY: u8 = 0x80;
-/// Keys that one tick scans: about 20 us.
-const REAPED_AT_ONCE: u32 = 512;
-/// Keys scanned per millisecond, on average: about a tenth of a core's time.
-const REAPED_PER_MS: u64 = 2000;
-/// The shortest pause between two scans of all keys, in milliseconds.
-const REAP_PAUSE_MS: u64 = 100;

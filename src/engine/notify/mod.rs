@@ -37,6 +37,8 @@ pub(super) struct Listeners {
     /// Events or invalidations are wanted, and not muted.
     is_active: bool,
     wants_events: bool,
+    /// The classes of events that nobody wants, as a set of `class_bit`s.
+    unwanted_classes: u128,
     /// The event `new` is among the wanted events.
     pub wants_new_keys: bool,
     events: Vec<Event>,
@@ -83,11 +85,13 @@ impl Listeners {
         self.is_active
     }
 
-    /// Whether a write of this key must be reported.
+    /// Whether a plain set of this key must be reported.
     #[inline(always)]
     pub fn must_hear_of(&self, key: &Key<'_>) -> bool {
         self.is_active
-            && (self.wants_events || self.is_in_ring || self.readers.as_ref().is_some_and(|readers| readers.tracks(key)))
+            && (self.wants_any(SET_CLASSES)
+                || self.is_in_ring
+                || self.readers.as_ref().is_some_and(|readers| readers.tracks(key)))
     }
 
     /// Suppresses reports until `unmute`.
@@ -118,9 +122,29 @@ impl Listeners {
         self.wants_events
     }
 
-    /// Adds an event on a stored key, if events are wanted.
+    /// Narrows the wanted events to these classes of `notify-keyspace-events`.
+    pub fn want_classes(&mut self, classes: &[u8]) {
+        self.unwanted_classes = !classes.iter().fold(0, |bits, &class| bits | class_bit(class));
+    }
+
+    #[inline]
+    pub fn wants_class(&self, class: u8) -> bool {
+        self.wants_any(class_bit(class))
+    }
+
+    /// Whether events are wanted besides those of expiries and evictions.
+    pub fn wants_events_of_writes(&self) -> bool {
+        self.wants_any(!NO_WRITE_CLASSES)
+    }
+
+    #[inline]
+    fn wants_any(&self, classes: u128) -> bool {
+        self.wants_events && classes & !self.unwanted_classes != 0
+    }
+
+    /// Adds an event on a stored key, if its class is wanted.
     pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8], numbers: &Databases) {
-        if self.wants_events && !crate::key::losers::is_key(key) {
+        if self.wants_class(class) && !crate::key::losers::is_key(key) {
             let (place, key) = database_of(key);
             self.events.push(Event { class, name, database: numbers.number_of(place), key: key.into() });
         }
@@ -310,6 +334,15 @@ impl Listeners {
 
 /// The capacity that an empty table of watched keys keeps.
 const WATCHED_KEPT_MAX: usize = 256;
+/// The classes of the events that a plain set may cause.
+const SET_CLASSES: u128 = class_bit(b'$') | class_bit(b'g') | class_bit(b'n');
+/// Expiries, evictions, and the two letters that choose the channels.
+const NO_WRITE_CLASSES: u128 = class_bit(b'x') | class_bit(b'e') | class_bit(b'K') | class_bit(b'E');
+
+/// Classes are ASCII. The top bit is a mark of `keyspace_events`.
+const fn class_bit(class: u8) -> u128 {
+    1 << (class & 0x7f)
+}
 
 #[inline]
 fn take_any<T>(news: &mut Vec<T>) -> Option<Vec<T>> {

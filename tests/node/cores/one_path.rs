@@ -2,6 +2,7 @@
 //!
 //! Lives here: the counts that show the path. Not here: the order of requests on these paths (`redis::one_server`).
 
+use support::mock_upstream::MockUpstream;
 use support::node::Node;
 use support::redis::Redis;
 use support::wait::until;
@@ -66,6 +67,40 @@ fn engines_are_borrowed_beside_clients_that_wait_track_and_listen() {
     }
     assert_eq!(writer.ask("RPUSH q7 job; LLEN q7"), "1; 0");
     assert_eq!(waiter.answer(), "q7 job");
+}
+
+#[test]
+#[ignore = "slow"]
+fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
+    let source = MockUpstream::start();
+    let server = start(&["--upstream", &source.option("u:/write=through")]);
+    expect_usual_commands_to_borrow(&server);
+    let mut client = connect(&server);
+    for key in 0..KEYS_COUNT {
+        assert_eq!(
+            client.ask(&format!("SET u:a{key} 1; MULTI; SET s{key} v; SET u:b{key} 2; EXEC")),
+            "OK; OK; QUEUED; QUEUED; OK OK"
+        );
+    }
+    let mut observer = server.connect();
+    until(|| observer.stat("upstream", "0:write_saved") == (2 * KEYS_COUNT).to_string());
+}
+
+/// Symptom: with `Ex`, every write made an event that nobody could get, and transactions were not split. Cure: engines know the classes.
+#[test]
+fn a_class_of_events_leaves_other_writes_on_their_path() {
+    let server = start(&["--redis_config", "notify-keyspace-events=Ex"]);
+    let (mut client, mut listener, mut observer) = (connect(&server), connect(&server), server.connect());
+    listener.ask("PSUBSCRIBE __key*");
+    assert!(client.ask("MULTI; SET a 1; SET b 1; SET c 1; SET d 1; SET e 1; EXEC").ends_with("; OK OK OK OK OK"));
+    until(|| total(&mut observer, "sets") == 5);
+    assert_eq!(client.ask("HSET h f v; SET past 1 EXAT 1; SET soon 1 PX 1"), "1; OK; OK");
+    let expired = ["past", "soon"].map(|key| format!("pmessage __key* __keyevent@0__:expired {key}"));
+    let mut heard = [listener.answer(), listener.answer()];
+    heard.sort();
+    assert_eq!(heard, expired);
+    assert_eq!(client.ask("CONFIG SET notify-keyspace-events E$; SET a 2"), "OK; OK");
+    assert_eq!(listener.answer(), "pmessage __key* __keyevent@0__:set a");
 }
 
 /// Symptom: a transaction cost ten times as much with Redis' defaults. Cause: a core could have refused its part, so the transaction

@@ -800,6 +800,10 @@ impl Keys for Here<'_> {
         self.engine.listeners.wants_events()
     }
 
+    fn tells_class(&self, class: u8) -> bool {
+        self.engine.listeners.wants_class(class)
+    }
+
     fn tells_new_keys(&self) -> bool {
         self.engine.listeners.wants_new_keys
     }

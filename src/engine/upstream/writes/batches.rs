@@ -58,6 +58,12 @@ impl Engine {
         self.unsaved.as_ref().is_some_and(|unsaved| unsaved.is_busy())
     }
 
+    /// Whether the item of an unsaved write was evicted or has expired, and `tend_unsaved` has not restored it yet.
+    #[inline]
+    pub(in crate::engine) fn has_lost_unsaved(&self) -> bool {
+        self.unsaved.as_ref().is_some_and(|unsaved| !unsaved.lost.is_empty())
+    }
+
     /// Memory of the entries, which is about their length in the log.
     pub(crate) fn unsaved_bytes(&self) -> usize {
         self.unsaved.as_ref().map_or(0, |unsaved| unsaved.bytes())

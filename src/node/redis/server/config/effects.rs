@@ -111,10 +111,10 @@ pub(super) fn notify(node: &mut NodeState, value: &str) {
     node.cores.shared.services.wants_events.store(listens, Relaxed);
     node.cores.shared.services.wants_new_keys.store(tells_new_keys, Relaxed);
     // The classes go first: `tell_all` then waits until they are queued, so no later event reaches the pub/sub thread before them.
-    node.cores.tell_channels(ChannelRequest::Notify { classes });
+    node.cores.tell_channels(ChannelRequest::Notify { classes: classes.clone() });
     node.cores.tell_all(move |core| {
         core.context.shard.engine.listen(listens, reaps);
-        core.context.shard.engine.listen_to_new_keys(tells_new_keys);
+        core.context.shard.engine.listen_to_classes(&classes);
     });
 }
 

@@ -108,7 +108,6 @@ fn may_split(context: &Context) -> bool {
     pipeline_order::is_kept(context)
         && context.mesh.shared.services.blocked_moves_count.load(Relaxed) == 0
         && context.shard.engine.takes_parts()
-        && !context.protocol.numbers.ordered.is_on()
         && !context.mesh.shared.services.scripts.runs.has_busy()
         && !monitor::is_on()
 }
