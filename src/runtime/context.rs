@@ -141,7 +141,7 @@ impl Context {
 
     /// The first half of `tell_news`.
     #[inline]
-    pub(super) fn tell_changes(&mut self) {
+    pub(in crate::runtime) fn tell_changes(&mut self) {
         if self.shard.engine.has_news() {
             self.tell_all_news();
         }
@@ -155,6 +155,10 @@ impl Context {
             cluster.zip(key).is_none_or(|(cluster, key)| teller_of(cluster, key.hash) == Some(cluster.view.me))
         };
         self.mesh.access.tell_own_news(&mut self.shard.engine, tells_of);
+        // A batch may have stopped at a key whose waiters are served now.
+        if self.mesh.sequencer.is_pending(self.shard.id) {
+            self.shard.engine.leave_turn();
+        }
     }
 
     /// The turn has ended, in which there was something to do.
@@ -342,6 +346,11 @@ impl Context {
     /// Sends a request to the thread of commands on several cores.
     pub(crate) fn tell_together(&self, ticket: Ticket, request: OwnedTogether) {
         self.ask(ControlRequest::internal(self.shard.id, ticket, OwnedControl::Together(request)));
+    }
+
+    /// Makes that thread look at the table of blocked clients.
+    pub(in crate::runtime) fn wake_together(&self) {
+        self.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes: Vec::new() });
     }
 
     /// Sends a request to the control plane.

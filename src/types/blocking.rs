@@ -140,6 +140,11 @@ impl Blocking {
         self.shape == Shape::Move
     }
 
+    /// Whether it takes elements from a list or a sorted set, and so succeeds whenever its key has that type.
+    pub fn takes_elements(&self) -> bool {
+        !matches!(self.shape, Shape::Read | Shape::Foreign)
+    }
+
     /// Whether the command is an embedding program's, which may wait on though its key is there.
     pub fn is_foreign(&self) -> bool {
         self.shape == Shape::Foreign
@@ -211,6 +216,12 @@ impl Blocking {
 /// Whether a command is a blocking pop, whose reply is the only copy of its elements.
 pub(crate) fn is_pop(registry: &Registry, command: &Batch) -> bool {
     matches!(Shape::of(registry, command), Shape::Pop(_) | Shape::PopMany(_))
+}
+
+/// Writes the reply of a command whose wait has timed out.
+pub(crate) fn put_timeout(call: Call, null_array: bool, output: &mut Vec<u8>) {
+    let mut answer = Answer::new(output, if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+    if null_array { answer.null_array() } else { answer.null() }
 }
 
 /// Words, each behind its length.

@@ -305,6 +305,11 @@ impl Listeners {
     }
 
     #[inline]
+    pub fn has_arrivals(&self) -> bool {
+        !self.arrived.is_empty()
+    }
+
+    #[inline]
     pub fn take_arrived(&mut self) -> Option<Vec<u64>> {
         take_any(&mut self.arrived)
     }

@@ -268,7 +268,7 @@ fn execute_here(
                     // By reference: a copy of a reply just written stalls on its many small fields.
                     && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
     {
-        return blocking::begin(client, requester, command, Together::Call { call, words }, framing, context);
+        return blocking::begin(client, requester, command, (call, words), framing, context, output);
     } else if client.replies.is_empty() {
         let start = output.bytes.len();
         protocol::encode(framing, command.key.bytes, &reply, output);
@@ -284,6 +284,9 @@ fn execute_here(
         context.note_heavy(command.value, is_line, requester.descriptor);
     }
     context.latency.count(Kind::of(framing.head.door(), &command.verb));
+    if context.shard.engine.has_arrivals() {
+        context.tell_changes();
+    }
     Outcome::Done
 }
 

@@ -1,12 +1,12 @@
-//! Registers and wakes a blocked client (BLPOP and its relatives). The thread that serves it runs these functions on the
-//! client's core.
+//! Registers and wakes a blocked client (BLPOP and its relatives) on its core.
 //!
 //! Lives here: the steps of a wait that another thread initiates. Not here: the client's state (`connection::redis::blocking`),
-//! the table of blocked clients (`node::redis::txn::blocking`).
+//! the table of blocked clients (`shared::waiters`).
 
 use super::Core;
 use crate::routing::Ticket;
 use crate::runtime::connection::redis::blocking::{self, KeyWait, Waiter};
+use crate::runtime::shared::broker::Served;
 
 /// Whether the client of this ticket is still blocked.
 pub(crate) fn is_there(core: &mut Core, ticket: Ticket) -> bool {
@@ -34,6 +34,14 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
     core.hold_for_control(ticket.connection);
     core.place(ticket, reply);
     Ok(())
+}
+
+/// Delivers the reply that a core has made. If the client has gone meanwhile, the transaction thread puts the elements back.
+pub(super) fn deliver_or_undo(core: &mut Core, Served { ticket, command, bytes }: Served) {
+    if let Some(undo) = deliver(core, ticket, bytes).err().and_then(|bytes| command.undo(&bytes)) {
+        core.shared().services.waiters().undone.push(undo);
+        core.context.wake_together();
+    }
 }
 
 /// The wait of a client that is still connected. If the client has disconnected, its connection is flushed, which closes it.

@@ -209,8 +209,12 @@ impl Core {
         let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
         let flash = FlashIo::begin(&mut deps.shard, &deps.mesh.shared);
         let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
-        let outbox =
-            Outbox { shared: deps.mesh.shared.clone(), channels: deps.channels.clone(), together: deps.together.clone() };
+        let outbox = Outbox {
+            shared: deps.mesh.shared.clone(),
+            channels: deps.channels.clone(),
+            together: deps.together.clone(),
+            routes: deps.shard.routes.clone(),
+        };
         deps.mesh.access.open(&mut deps.shard.engine, crossing, outbox);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
         let (publisher, slow) = (Publisher::new(&deps.mesh.own_state().board), SlowRequests::new(deps.slow_ms));
@@ -525,6 +529,7 @@ impl Core {
                 Push::Reply { slot, bytes } => {
                     self.place(Ticket { connection: id, generation, slot, descriptor: -1 }, ReplyBytes::Inline(&bytes));
                 }
+                Push::Served(served) => blocking::deliver_or_undo(self, *served),
                 Push::Invalidation { keys, redirected_from } => {
                     let is_told = self.tell_changes((self.id(), id, generation), keys.as_deref(), redirected_from.is_some());
                     if let Some(reader) = redirected_from.filter(|_| !is_told) {

@@ -29,7 +29,7 @@ use crate::engine::Engine;
 use crate::engine::direct::{self, Attempt, Exposed, Lookup, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
-use crate::routing::{ShardId, Ticket};
+use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::shared::Shared;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl};
 use crate::time::Timestamp;
@@ -71,6 +71,7 @@ pub(crate) struct Outbox {
     pub shared: Arc<Shared>,
     pub channels: Sender<ControlRequest>,
     pub together: Sender<ControlRequest>,
+    pub routes: Routes,
 }
 
 /// Requests for keys of other cores that needed no message, since the start.
@@ -154,10 +155,11 @@ impl Access {
         self.borrows
     }
 
-    /// Sends the news of this core's engine to the threads that tell clients. See `Engine::take_events_told` for `tells_of`.
-    pub fn tell_own_news(&self, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
+    /// Sends the news of this core's engine, and serves its blocked clients. See `Engine::take_events_told` for `tells_of`.
+    pub fn tell_own_news(&mut self, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
         if let Some(outbox) = &self.outbox {
             outbox.tell_news(self.id, engine, tells_of);
+            outbox.serve_arrivals(self.id, engine, &mut self.to_wake);
         }
     }
 
@@ -315,7 +317,7 @@ impl Borrowed<'_> {
 }
 
 impl Outbox {
-    /// Sends an engine's news. A borrower does so before its loan ends, so that the events of a key keep their order, and precede the
+    /// Sends an engine's events and invalidations. A borrower does so before its loan ends, so that the events of a key keep their order, and precede the
     /// writer's reply.
     #[cold]
     pub(super) fn tell_news(&self, core: ShardId, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
@@ -335,10 +337,11 @@ impl Outbox {
 impl Drop for Borrowed<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.engine().publish_writes();
         if self.engine().has_news() {
             self.outbox.tell_news(self.core, self.visit.engine(), |_| true);
+            self.outbox.serve_arrivals(self.core, self.visit.engine(), self.to_wake);
         }
+        self.engine().publish_writes();
         if self.visit.leave_work() {
             self.to_wake.insert(self.core.0.into());
         }

@@ -209,9 +209,15 @@ impl Drop for Locks<'_> {
     fn drop(&mut self) {
         self.tell(Vec::new());
         let has_frozen = self.has_frozen;
-        for (_, engine) in self.engines() {
+        for Held { core, visit, .. } in &mut self.held {
+            let engine = visit.engine();
             if has_frozen {
                 engine.thaw();
+            }
+            if engine.has_arrivals() {
+                self.outbox.serve_arrivals(*core, engine, self.to_wake);
+            }
+            if has_frozen {
                 engine.publish(None);
                 engine.leave_turn();
             }

@@ -17,7 +17,7 @@ use crate::call::Event;
 use crate::engine::Engine;
 use crate::engine::direct::LoanStart;
 use crate::routing::ShardId;
-use crate::runtime::shared::requests::{ChannelRequest, OwnedControl, OwnedTogether};
+use crate::runtime::shared::requests::{ChannelRequest, OwnedControl};
 use crate::runtime::shared::sequencer_faults::OrderFault;
 use crate::sync::Padded;
 use crate::time::Timestamp;
@@ -103,11 +103,10 @@ impl Visit<'_> {
     }
 }
 
-/// Takes an engine's news, as requests to the threads that tell clients. See `Engine::take_events_told` for `tells_of`.
-pub(super) fn take_news(engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) -> ArrayVec<OwnedControl, 4> {
+/// Takes an engine's events and invalidations, as requests about channels. See `Engine::take_events_told` for `tells_of`.
+pub(super) fn take_news(engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) -> ArrayVec<OwnedControl, 3> {
     let events = engine.take_events_told(tells_of).map(|events| ChannelRequest::Events { events });
     let changes = engine.take_changes().map(|changes| ChannelRequest::Changes { changes });
     let lost_reads = engine.take_lost_reads().then_some(ChannelRequest::Flushed);
-    let arrived = engine.take_arrived().map(|hashes| OwnedControl::Together(OwnedTogether::Arrived { hashes }));
-    [events, changes, lost_reads].into_iter().flatten().map(OwnedControl::Channels).chain(arrived).collect()
+    [events, changes, lost_reads].into_iter().flatten().map(OwnedControl::Channels).collect()
 }

@@ -20,8 +20,9 @@ use super::requests::ChannelRequest;
 use crate::call::{Answer, Event, Protocol, glob};
 use crate::command::ChannelKind;
 use crate::limits::CORES_MAX;
-use crate::routing::{Reader, ShardId};
+use crate::routing::{Reader, ShardId, Ticket};
 use crate::sync::lock;
+use crate::types::blocking::Blocking;
 
 /// The subscriptions of a node, and the messages that its cores have yet to take.
 #[derive(Default)]
@@ -93,6 +94,15 @@ pub(crate) enum Push {
         /// The client that tracks the keys, if it is another one.
         redirected_from: Option<Reader>,
     },
+    Served(Box<Served>),
+}
+
+/// The reply to a blocked command that a core has executed.
+pub(crate) struct Served {
+    pub ticket: Ticket,
+    /// Needed to put the elements back if the client has gone.
+    pub command: Blocking,
+    pub bytes: Vec<u8>,
 }
 
 impl Broker {
@@ -156,6 +166,7 @@ impl Broker {
         let bytes = match &push {
             Push::Message(message) => message.channel.len() + message.message.len(),
             Push::Reply { bytes, .. } => bytes.len(),
+            Push::Served(served) => served.bytes.len(),
             Push::Invalidation { keys, .. } => keys.iter().flatten().map(|key| key.len()).sum(),
         };
         self.put(&mut lock(&self.state).mailboxes, client, push, bytes)

@@ -11,7 +11,7 @@
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
 //! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
-//! | `watches` | the keys that connections watch |
+//! | `waiters`, `watches` | the blocked clients; the keys that connections watch |
 //! | `sequencer_faults` | injected faults, for tests |
 //!
 //! Lives here: [`Shared`], and the sleep state of each core. Not here: the queues between cores (`mesh`).
@@ -30,6 +30,7 @@ pub(crate) mod settings;
 pub(crate) mod stats;
 pub(super) mod steering;
 pub(crate) mod users;
+pub(crate) mod waiters;
 pub(crate) mod watches;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

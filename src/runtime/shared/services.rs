@@ -13,9 +13,9 @@
 //! Lives here: the services of a node and their counts. Not here: sockets (`io::listener`), the protocols (`connection`).
 
 use std::net::IpAddr;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ipnet::IpNet;
 
@@ -24,6 +24,7 @@ use super::outages::Outages;
 use super::pubsub_queue::ChannelQueue;
 use super::settings::Settings;
 use super::users::Users;
+use super::waiters::Waiters;
 use crate::call::scripts::Scripts;
 use crate::limits;
 use crate::runtime::os::doorbell::{Descriptors, Doorbell};
@@ -137,7 +138,9 @@ pub struct Services {
     pub(crate) refusals: super::refusals::Refusals,
     /// The users and their rights.
     pub(crate) users: Arc<Users>,
-    /// The number of keys that clients are blocked on, as with `BLPOP`.
+    /// The clients that are blocked on keys, as with `BLPOP`.
+    waiters: Mutex<Waiters>,
+    /// The number of those keys.
     pub(crate) awaited_keys_count: AtomicUsize,
     /// The number of those keys that are the stream of a blocked consumer.
     pub(crate) consumed_keys_count: AtomicUsize,
@@ -199,6 +202,26 @@ pub struct Services {
 /// The idle timeout before any `CONFIG SET`: `--idle_timeout` applies.
 const AS_STARTED: u32 = u32::MAX;
 
+/// The table of blocked clients.
+impl Services {
+    /// Locks the table. The caller must not wait for an engine or a core meanwhile.
+    pub(crate) fn waiters(&self) -> MutexGuard<'_, Waiters> {
+        crate::sync::lock(&self.waiters)
+    }
+
+    /// As `waiters`, for a core. `None` while a waiter may have gone, because its connection's place may be in use again.
+    pub(in crate::runtime) fn current_waiters(&self) -> Option<MutexGuard<'_, Waiters>> {
+        Some(self.waiters()).filter(|waiters| !waiters.is_all_claimed && self.withdrawals_count.load(Relaxed) == 0)
+    }
+
+    /// Publishes the table's counts, for those that must not wait for it.
+    pub(crate) fn count_waiters(&self, waiters: &Waiters) {
+        self.awaited_keys_count.store(waiters.keys_count(), Relaxed);
+        self.consumed_keys_count.store(waiters.consumed_keys_count(), Relaxed);
+        self.blocked_moves_count.store(waiters.moves_count(), Relaxed);
+    }
+}
+
 impl Services {
     /// Creates the services of a node, in a ring or standalone, for at most `clients_max` clients from these networks.
     pub fn new(admitted: Arc<[IpNet]>, clients_max: u32, is_ring: bool) -> Self {
@@ -224,6 +247,7 @@ impl Services {
             settings: Settings::default(),
             refusals: Default::default(),
             users,
+            waiters: Mutex::default(),
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
             watches: Default::default(),

@@ -73,6 +73,12 @@ impl Engine {
         self.listeners.note_arrival(hash, || self.lent.hold(hash, self.now));
     }
 
+    /// Whether an awaited key has arrived since the last `take_arrived`.
+    #[inline]
+    pub(crate) fn has_arrivals(&self) -> bool {
+        self.listeners.has_arrivals()
+    }
+
     /// Takes the awaited keys that have arrived since the last call.
     #[inline]
     pub fn take_arrived(&mut self) -> Option<Vec<u64>> {

@@ -137,6 +137,11 @@ impl Engine {
         self.lent.has_loans_in(place)
     }
 
+    /// Whether a command has locked a key, by the hash of the whole key.
+    pub(crate) fn is_key_lent(&self, hash: u64) -> bool {
+        self.lent.claims.get(&hash).is_some_and(|claim| claim.loans > 0)
+    }
+
     /// Whether commands on a key must wait, by the hash of the whole key.
     pub(crate) fn is_key_locked(&self, hash: u64) -> bool {
         let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));

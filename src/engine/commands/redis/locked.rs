@@ -21,7 +21,7 @@ use crate::call::images::Growth;
 use crate::call::scripts::{Host, Scripts, Step, is_script};
 use crate::call::words::with_words;
 use crate::call::{Answer, Deadline, Done, Event, Fault, Keys, Large, Protocol, Put, Stored};
-use crate::command::Call;
+use crate::command::{Call, Wait};
 use crate::engine::Engine;
 use crate::time::Timestamp;
 
@@ -68,6 +68,8 @@ pub(crate) struct Origin {
 pub(crate) struct Ran {
     pub reply: Vec<u8>,
     pub events: Vec<Event>,
+    /// The command has found nothing, and would block.
+    pub wait: Option<Wait>,
 }
 
 impl<'a> LockedRun<'a> {
@@ -82,7 +84,11 @@ impl<'a> LockedRun<'a> {
         self.admit_all(std::iter::once((call, words)))
             && self.with_runner(&mut ran.events, |run, runner| match run.run_one(runner, call, words, &mut ran.reply) {
                 Ok(Done::Answered) => true,
-                Ok(Done::Wait { .. }) | Err(Fault::Busy) => false,
+                Ok(Done::Wait { patience_ms, null_array }) => {
+                    ran.wait = Some(Wait { patience_ms, null_array });
+                    false
+                }
+                Err(Fault::Busy) => false,
                 Err(fault) => {
                     runner.refuse(call, &fault, &mut ran.reply);
                     true
@@ -154,6 +160,27 @@ impl<'a> LockedRun<'a> {
         let index_of = |name: &[u8]| (index_of(name, database) + count - first) % count;
         Owners { engines: &mut engines, index_of: &index_of }.run(step, database, writer, now, run)
     }
+}
+
+/// A single engine, whose thread has it anyway.
+impl EngineSet for Engine {
+    fn first(&self) -> &Engine {
+        self
+    }
+
+    fn get(&mut self, _: usize) -> &mut Engine {
+        self
+    }
+
+    fn list<'s>(&'s mut self, engines: &mut ArrayVec<&'s mut Engine, OWNERS_MAX>) {
+        engines.push(self);
+    }
+
+    fn cores(&self) -> Vec<u16> {
+        vec![self.options.core]
+    }
+
+    fn pause(&mut self) {}
 }
 
 impl Host for LockedRun<'_> {

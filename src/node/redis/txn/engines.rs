@@ -13,7 +13,11 @@ use crate::routing::ShardId;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::Visit;
 use crate::runtime::shared::requests::ChannelRequest;
+use crate::runtime::shared::services::Services;
 use crate::time::Timestamp;
+
+/// An order to an engine about the key with this hash.
+pub(super) type Order = fn(&mut Engine, u64, &Services);
 
 /// Calls `question` on the engine of each key, with the key's name and database. Returns the results in the order of the keys.
 pub(super) fn look<A: Default + Send + 'static>(
@@ -55,15 +59,17 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
 }
 
 /// Runs `order` for each hash on its core, without waiting for it.
-pub(super) fn tell(transactions: &Transactions, hashes: impl Iterator<Item = (usize, u64)>, order: fn(&mut Engine, u64)) {
+pub(super) fn tell(transactions: &Transactions, hashes: impl Iterator<Item = (usize, u64)>, order: Order) {
     for (core, hashes) in by_core(hashes) {
-        let run = move |engine: &mut Engine| hashes.into_iter().for_each(|hash| order(engine, hash));
+        let run =
+            move |engine: &mut Engine, services: &Services| hashes.into_iter().for_each(|hash| order(engine, hash, services));
         match begin_visit(transactions, core, transactions.cores.shared.clock.now()) {
             Some(mut visit) => {
-                run(visit.engine());
+                run(visit.engine(), &transactions.cores.shared.services);
                 end_visit(transactions, core, visit);
             }
-            None => transactions.tell(core, move |core| run(&mut core.context.shard.engine)),
+            None => transactions
+                .tell(core, move |Core { context, .. }| run(&mut context.shard.engine, &context.mesh.shared.services)),
         }
     }
 }

@@ -164,7 +164,7 @@ pub(super) fn borrow(
     demand: &Demand,
     precedence: Precedence,
 ) -> Result<HashMap<u8, Images>, Vec<u8>> {
-    let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
+    let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters().awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
     let mut patience = Patience::new();
     if demand.writes || demand.has_script {
@@ -216,8 +216,10 @@ pub(super) fn busy() -> Vec<u8> {
     format!("-{BUSY}\r\n").into_bytes()
 }
 
-/// Keeps these keys out of the sequencer until `give_back`, and waits for the batches that the sequencer accepted earlier.
+/// Keeps these keys out of the sequencer until `give_back`, and waits for the batches that the sequencer accepted earlier. No core serves
+/// their waiters before the request ends, which may borrow them several times.
 fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) {
+    transactions.waiters().claim(keys.keys());
     let Some(sequencer) = transactions.cores.shared.services.sequencer.get() else { return };
     sequencer.claim(keys.keys().map(KeyName::routing_hash));
     // A batch may be waiting for this very client to be served. But no move may straddle a task of the sequencer.

@@ -20,13 +20,12 @@
 //! a ring (`crate::txn`).
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use self::blocking::table::{Client, Waiters};
 use self::cross_database::Queued;
 use self::ring::CrossNode;
 use super::slow_calls;
@@ -46,8 +45,10 @@ use crate::observe::slow::SlowCall;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
+use crate::runtime::shared::waiters::{Client, Waiters};
 use crate::runtime::shared::watches::Seen;
 use crate::time::Timestamp;
+use crate::types::blocking::put_timeout;
 
 mod blocking;
 mod cold_keys;
@@ -98,7 +99,7 @@ pub(in crate::node) fn start_with(
         random,
         answer_bytes_max: deferred::answer_bytes_max((options.memory_mb as usize) << 20, options.item_bytes_max as usize),
         absent_watched: Vec::new(),
-        waiters: Waiters::default(),
+        has_joined: false,
         active_keys: Default::default(),
         refused: Default::default(),
         events: Vec::new(),
@@ -133,7 +134,8 @@ struct Transactions {
     /// The queue to the pub/sub thread. It is fetched at the first event or invalidation.
     channels: std::cell::OnceCell<Option<Sender<ControlRequest>>>,
     guesses: std::cell::RefCell<scripts::predicted_keys::Memory>,
-    waiters: Waiters,
+    /// The thread has seen that the node is in a ring.
+    has_joined: bool,
     active_keys: blocking::subscriptions::ActiveKeys,
     refused: blocking::requeue::Refused,
     /// The time of the next poll of awaited keys.
@@ -173,10 +175,12 @@ enum Ran {
 impl Transactions {
     fn run(&mut self, requests: &Receiver<ControlRequest>) {
         loop {
-            let ends = [self.paused.map(|(_, until)| until), self.waiters.next_deadline().map(|(deadline, _)| deadline)];
+            let ends = [blocking::prepare_to_sleep(self), self.paused.map(|(_, until)| until)];
             let next = ends.into_iter().flatten().chain(self.next_look()).chain(self.refused.next_try()).min();
             let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
-            match requests.recv_timeout(if self.postponed.is_empty() { patience } else { cold_keys::PAUSE }) {
+            let received = requests.recv_timeout(if self.postponed.is_empty() { patience } else { cold_keys::PAUSE });
+            blocking::follow_cores(self);
+            match received {
                 Ok(request) => cold_keys::admit(self, request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -199,6 +203,11 @@ impl Transactions {
     /// The time of the next poll, if awaited keys may change without a notification.
     fn next_look(&self) -> Option<Instant> {
         blocking::needs_looks(self).then_some(self.look_at)
+    }
+
+    /// Locks the table of blocked clients. The lock must end before anything waits for a core.
+    fn waiters(&self) -> MutexGuard<'_, Waiters> {
+        self.cores.shared.services.waiters()
     }
 
     /// See `Images::saves_deletes`.
@@ -239,10 +248,10 @@ impl Transactions {
             }
             OwnedTogether::Carry(carry) => cross_database::carry(self, &carry),
             OwnedTogether::Unblock { client, is_error } => {
+                let is_found = blocking::unblock(self, client, is_error);
                 if ticket == Ticket::NOBODY {
                     self.cores.shared.services.withdrawals_count.fetch_sub(1, Relaxed);
                 }
-                let is_found = blocking::unblock(self, client, is_error);
                 if let Some(ordered) =
                     self.cores.shared.services.ordered.get().filter(|_| !is_found && ticket != Ticket::NOBODY)
                 {
@@ -385,7 +394,7 @@ impl Transactions {
         }
         let keys = self.keys_with_watched(batch, watched);
         if precedence == Precedence::Newcomer {
-            let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
+            let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters().awaits(key)).cloned().collect();
             blocking::serve(self, &awaited);
         }
         if let Some(client) = self.asking {
@@ -459,13 +468,7 @@ impl Transactions {
         match runner.run(call, words, images.entry(call.database).or_default(), &mut answer) {
             Ok(Done::Answered) => Ran::Answered(answer),
             Ok(Done::Wait { patience_ms, null_array }) => {
-                let protocol = if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                let mut nothing = Answer::new(&mut answer, protocol);
-                if null_array {
-                    nothing.null_array()
-                } else {
-                    nothing.null()
-                }
+                put_timeout(call, null_array, &mut answer);
                 Ran::Waits(patience_ms, answer)
             }
             Err(fault) => {

@@ -23,6 +23,7 @@ pub fn begin(transactions: &mut Transactions, pause: Pause, patience: Duration) 
     let until = Instant::now() + patience.min(PATIENCE_MAX);
     let (before, before_until) = transactions.paused.unwrap_or((pause, until));
     transactions.paused = Some((pause.max(before), until.max(before_until)));
+    transactions.waiters().is_all_claimed = true;
     tell_cores(transactions);
 }
 
@@ -49,6 +50,7 @@ pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> Result<(), V
     let databases = transactions.cores.shared.databases;
     // A node may have joined since the command was checked.
     let Some(_alone) = databases.begin_exchange() else { return Err(format!("-{NO_SWAP_IN_RING}\r\n").into_bytes()) };
+    transactions.waiters().is_all_claimed = true;
     transactions.cores.tell_all(|core| core.pause(Pause::All));
     let is_still = (0..LOOKS_MAX).any(|look| {
         std::thread::sleep(Duration::from_millis(look.min(10)));

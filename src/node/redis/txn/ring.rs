@@ -16,7 +16,6 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, bounded};
 
 use super::blocking::is_there;
-use super::blocking::table::Client;
 use super::cross_database::Queued;
 use super::{Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
@@ -29,6 +28,7 @@ use crate::node::control::{Cores, patiently, upstream_writes};
 use crate::protocol::{Head, resp};
 use crate::resp::errors;
 use crate::runtime::core::Core;
+use crate::runtime::shared::waiters::Client;
 use crate::txn::optimistic::{Question, Several, Trouble};
 use crate::txn::{self, Failure, Job, Nodes, Outcome, Request};
 use crate::types::blocking::is_pop;

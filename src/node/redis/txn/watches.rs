@@ -11,7 +11,6 @@ use std::collections::HashMap;
 use super::{OK, Transactions, engines, ring, version_in};
 use crate::call::databases::swapped;
 use crate::call::images::Images;
-use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::routing::Reader;
 use crate::runtime::shared::sequencer_faults::OrderFault;
@@ -63,7 +62,9 @@ fn look(transactions: &mut Transactions, watch: &mut Watch, keys: Vec<KeyName>) 
 }
 
 fn stop_counting(transactions: &Transactions, absent: &[(KeyName, Seen)]) {
-    engines::tell(transactions, absent.iter().map(|(key, _)| (transactions.core_of(key), key.hash())), Engine::stop_watching);
+    engines::tell(transactions, absent.iter().map(|(key, _)| (transactions.core_of(key), key.hash())), |engine, hash, _| {
+        engine.stop_watching(hash)
+    });
 }
 
 /// Adds keys to the watch of a connection, and returns the reply. A key that is watched twice keeps its first version.

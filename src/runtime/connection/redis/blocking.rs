@@ -10,14 +10,15 @@
 //!
 //! A closed socket and a half-closed one look the same from here. Both count as gone, as in Redis.
 //!
-//! Lives here: the connection's state during a wait. Not here: the order of waiters and their deadlines
+//! Lives here: the connection's state during a wait. Not here: the order of waiters (`shared::waiters`), their deadlines
 //! (`node::redis::txn::blocking`).
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::multi_core::{self, Request};
 use crate::buffer::Buffer;
 use crate::call::{batch, flag};
-use crate::command::{Command, Control, Together, Verb};
+use crate::command::{Call, Command, Control, Together, Verb};
 use crate::limits;
 use crate::protocol::Framing;
 use crate::routing::Ticket;
@@ -29,6 +30,7 @@ use crate::runtime::connection::{Connection, Conversation};
 use crate::runtime::context::Context;
 use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::os::sys;
+use crate::runtime::shared::disk_watermarks::Scope;
 use crate::runtime::shared::requests::{OwnedControl, OwnedTogether};
 
 /// A blocking command that has no reply yet.
@@ -49,18 +51,42 @@ impl KeyWait {
     }
 }
 
-/// Hands a command that found nothing on this core to the transaction thread. Marks its keys as awaited at once, before that thread
-/// wakes.
+/// Whether a core may put this client into the table of waiters. One whose input has ended is closed when the thread parks it.
+pub(super) fn may_park(client: &ClientState) -> bool {
+    !(client.input.ended || client.input.closing)
+}
+
+/// Records that this core has put the client into the table of waiters.
+pub(super) fn note_parked(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    call: Call,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) {
+    let wait = KeyWait { number: call.number, is_parked: true, ticket: client.next_ticket(requester) };
+    (client.key_wait, client.has_given_way, client.timed_command) = (Some(wait), false, None);
+    client.await_thread(&framing.head, Scope::Named, context);
+    context.commands.count(call.number.into(), false);
+}
+
+/// Parks the client of a command that found nothing on this core, or hands it to the transaction thread. Then it marks the keys as
+/// awaited at once, before that thread wakes.
 #[cold]
 pub(in crate::runtime::connection) fn begin(
     client: &mut ClientState,
     requester: &Requester<'_>,
     command: &Command<'_>,
-    request: Together<'_>,
+    (call, words): (Call, &[u8]),
     framing: &Framing<'_>,
     context: &mut Context,
+    output: &mut Buffer,
 ) -> Outcome {
-    let outcome = dispatch::ask_control(client, requester, &Control::Together(request), framing, context);
+    if let Some(outcome) = multi_core::execute(client, requester, Request::Call { call, words }, framing, context, output) {
+        return outcome;
+    }
+    let outcome =
+        dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context);
     if let Some(wait) = client.key_wait {
         context.commands.count(wait.number.into(), false);
         context.shard.engine.start_awaiting_keys_of(command);

@@ -3,21 +3,22 @@
 //! ```text
 //!   the cores of its keys; all, if a script builds key names --> lock them --> execute their pending batches --> run --> unlock
 //!
+//!   a pop finds nothing --> its client is parked before the engines are unlocked
 //!   a key is locked for a moment; a batch needs its owner --> the client tries again, for `RETRY_MS`
 //!   a value is cold or long, or has an upstream; memory is short; a disk is behind;
-//!   a pop finds nothing; a script is slow before its first write --> the transaction thread, which can wait
+//!   a read of streams finds nothing; a script is slow before its first write --> the transaction thread, which can wait
 //! ```
 //!
 //! Lives here: the cores of a request, its obstacles, and `WATCH`. Not here: the locks (`mesh::engine_locks`), the execution
 //! (`engine::commands::redis::locked`), the transaction thread (`node::redis::txn`).
 
-use super::txn;
+use super::{blocking, txn};
 use crate::buffer::Buffer;
-use crate::call::batch::{self, reach};
+use crate::call::batch::{self, Batch, reach};
 use crate::call::scripts::Reach;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, Registry, monitor};
-use crate::command::{Call, Reply};
+use crate::command::{Call, Reply, Wait};
 use crate::engine::{Engine, EngineSet, LockedRun, OWNERS_MAX, Origin, Ran};
 use crate::key::{Key, KeyName};
 use crate::observe::slow::SlowCall;
@@ -28,7 +29,10 @@ use crate::runtime::connection::dispatch::Outcome;
 use crate::runtime::context::{Context, Executor};
 use crate::runtime::mesh::{CoreSet, Locks};
 use crate::runtime::shared::sequencer_faults::OrderFault;
+use crate::runtime::shared::services::Services;
+use crate::runtime::shared::waiters::{Client, Waiter};
 use crate::runtime::shared::watches::{REFUSED, Seen, Watch, Watches};
+use crate::types::blocking::{Blocking, put_timeout};
 
 /// A request that may need the engines of other cores.
 #[derive(Clone, Copy)]
@@ -62,6 +66,17 @@ struct Plan<'a> {
     /// A command takes time by the size of its keys.
     reads_whole_keys: bool,
     renames: bool,
+    /// The client, if it may be parked.
+    waiter: Option<Client>,
+}
+
+/// The effect of a request.
+enum Effect {
+    Executed,
+    /// The client is in the table of waiters now.
+    Parked {
+        wakes_thread: bool,
+    },
 }
 
 /// Executes a request of a Redis client and answers it, or lets it wait. `None` if it must go to the transaction thread.
@@ -78,9 +93,17 @@ pub(in crate::runtime::connection) fn execute(
     if !(is_usual && client.replies.is_empty() && context.shard.cluster.is_none() && context.shard.engine.may_be_offered()) {
         return None;
     }
-    let mut ran = Ran { reply: std::mem::take(&mut context.mesh.access.reply), events: Vec::new() };
-    let outcome = match attempt(request, requester, context, &mut ran) {
-        Ok(()) => {
+    let mut ran = Ran { reply: std::mem::take(&mut context.mesh.access.reply), ..Ran::default() };
+    let waiter = blocking::may_park(client).then(|| Client { core: context.shard.id, ticket: client.next_ticket(requester) });
+    let outcome = match attempt(request, requester, waiter, context, &mut ran) {
+        Ok(Effect::Parked { wakes_thread }) => {
+            request.calls().for_each(|(call, _)| blocking::note_parked(client, requester, call, framing, context));
+            if wakes_thread {
+                context.wake_together();
+            }
+            Some(Outcome::Done)
+        }
+        Ok(Effect::Executed) => {
             answer(client, requester, (request, &ran.reply), framing, context, output);
             Some(Outcome::Done)
         }
@@ -98,25 +121,30 @@ pub(in crate::runtime::connection) fn execute(
     outcome
 }
 
-fn attempt(request: Request<'_>, requester: &Requester<'_>, context: &mut Context, ran: &mut Ran) -> Result<(), Obstacle> {
+fn attempt(
+    request: Request<'_>,
+    requester: &Requester<'_>,
+    waiter: Option<Client>,
+    context: &mut Context,
+    ran: &mut Ran,
+) -> Result<Effect, Obstacle> {
     let reader: Reader = (context.shard.id, requester.id, requester.generation);
     let has_watch = !matches!(request, Request::Call { .. } | Request::Exec { watches: false, .. });
     let watches = &context.mesh.shared.services.watches;
     if has_watch && watches.has_ending(reader.0) {
         return Err(Obstacle::Brief);
     }
-    let mut plan = Plan::new(request, context.protocol.registry, has_watch.then(|| watches.take(reader)));
+    let mut plan = Plan::new(request, context.protocol.registry, has_watch.then(|| watches.take(reader)), waiter);
     let done = plan.complete(context).and_then(|()| run(&mut plan, requester.descriptor, context, ran));
     plan.watch.into_iter().for_each(|watch| context.mesh.shared.services.watches.put(reader, watch));
     done
 }
 
-fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -> Result<(), Obstacle> {
+fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -> Result<Effect, Obstacle> {
     // The events of this client's earlier commands go first.
     context.tell_changes();
     let Context { mesh, shard, commands, now, protocol, .. } = context;
-    let (origin, routes, watches) =
-        (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services.watches);
+    let (origin, routes, services) = (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services);
     let (cores, may_execute) = (plan.cores, !shard.observer.is_on());
     let index_of = |name: &[u8], database: u8| cores.rank(core_of(routes, Key::named(name, database)));
     let work = |locks: &mut Locks<'_>| {
@@ -138,9 +166,13 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
             return Err(Obstacle::Brief);
         }
         plan.check_keys(locks, &index_of)?;
-        plan.execute(locks, &index_of, origin, watches, ran)?;
+        let done = plan.execute(locks, &index_of, origin, &services.watches, ran);
+        let effect = match ran.wait {
+            Some(wait) => plan.park(wait, locks, &index_of, services).ok_or(Obstacle::Lasting)?,
+            None => done.map(|()| Effect::Executed)?,
+        };
         locks.tell(std::mem::take(&mut ran.events));
-        Ok(())
+        Ok(effect)
     };
     mesh.access.with_locks(&mut shard.engine, cores, work).unwrap_or(Err(Obstacle::Lasting))
 }
@@ -171,9 +203,9 @@ fn answer(
 }
 
 impl<'a> Plan<'a> {
-    fn new(request: Request<'a>, registry: &'static Registry, watch: Option<Watch>) -> Self {
+    fn new(request: Request<'a>, registry: &'static Registry, watch: Option<Watch>, waiter: Option<Client>) -> Self {
         let (cores, open_databases) = Default::default();
-        Self { request, registry, watch, cores, open_databases, writes: false, reads_whole_keys: false, renames: false }
+        Self { request, registry, watch, cores, open_databases, writes: false, reads_whole_keys: false, renames: false, waiter }
     }
 
     /// Finds the cores of the request, and the needs of its commands.
@@ -289,6 +321,29 @@ impl<'a> Plan<'a> {
             self.watch.take().into_iter().flat_map(|watch| watch.keys).filter(|(_, seen)| seen.writes_count.is_some());
         counted.for_each(|(key, _)| locks.get(index_of(&key.name, key.database)).stop_watching(key.hash()));
         Ok(())
+    }
+
+    /// Makes the client of a pop that has found nothing a waiter. `None` if only the thread can.
+    fn park(
+        &self,
+        wait: Wait,
+        locks: &mut Locks<'_>,
+        index_of: &dyn Fn(&[u8], u8) -> usize,
+        services: &Services,
+    ) -> Option<Effect> {
+        let (client, (call, words)) = (self.waiter?, self.request.calls().next()?);
+        let (mut batch, mut nothing) = (Batch::default(), Vec::new());
+        batch.push(call, words);
+        put_timeout(call, wait.null_array, &mut nothing);
+        let command = Some(Blocking::new(self.registry, batch)).filter(Blocking::takes_elements)?;
+        let waiter = Waiter::new(client, command, wait.patience_ms, nothing);
+        let mut waiters = services.current_waiters()?;
+        let deadline = waiter.deadline.filter(|&deadline| waiters.thread_wakes_at.is_none_or(|at| deadline < at));
+        waiters.thread_wakes_at = deadline.or(waiters.thread_wakes_at);
+        waiter.keys.iter().for_each(|key| locks.get(index_of(&key.name, key.database)).start_awaiting(key.hash()));
+        waiters.insert(waiter, |_| {});
+        services.count_waiters(&waiters);
+        Some(Effect::Parked { wakes_thread: deadline.is_some() })
     }
 
     fn is_watch_broken(&self, locks: &mut Locks<'_>, index_of: &dyn Fn(&[u8], u8) -> usize, origin: Origin) -> bool {

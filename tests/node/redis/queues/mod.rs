@@ -9,6 +9,7 @@ use support::uring;
 use support::wait::until;
 
 mod full;
+mod on_cores;
 
 /// Tells a story to a node of two cores, with each kind of I/O.
 fn with_each_io(options: &[&str], story: impl Fn(&str)) {

@@ -1,4 +1,5 @@
-//! Serves clients that block on keys, as with `BLPOP`. Invariant: an element is in a list, or was sent to a connected client.
+//! Serves the blocked clients, as of `BLPOP`, that the cores leave to this thread (`runtime::mesh::arrivals`), and ends all waits that time out.
+//! Invariant: an element is in a list, or was sent to a connected client.
 //!
 //! ```text
 //!   key arrives --> oldest waiter for its type --connected?--> execute --still connected?--> reply
@@ -10,7 +11,7 @@
 //! In a ring, another node may have written the key. So each awaited key is polled once a round unless it is dormant, and also
 //! before any command on it from this node's clients.
 //!
-//! `table` indexes the waiters, `streams` serves those that read streams, `subscriptions` makes idle keys dormant, and `requeue`
+//! `streams` serves the waiters that read streams, `subscriptions` makes idle keys dormant, and `requeue`
 //! puts undelivered elements back.
 //!
 //! Lives here: the start and end of a wait. Not here: the commands' arguments (`types::blocking`), the socket
@@ -19,14 +20,12 @@
 pub(super) mod requeue;
 mod streams;
 pub(super) mod subscriptions;
-pub(super) mod table;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use self::requeue::put_back;
-use self::table::{Client, Turn, Waiter};
 use super::{Precedence, Ran, Transactions, engines, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
@@ -38,17 +37,66 @@ use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
 use crate::routing::{Reader, ShardId};
 use crate::runtime::core::blocking;
+use crate::runtime::shared::waiters::{Client, Turn, Waiter};
 use crate::types::blocking::{Blocking, framed, is_pop};
+
+/// A copy of the waiter that is being served.
+struct Claimed {
+    turn: Turn,
+    client: Client,
+    command: Blocking,
+}
+
+impl Claimed {
+    fn of(turn: Turn, waiter: &Waiter) -> Self {
+        Self { turn, client: waiter.client, command: waiter.command.clone() }
+    }
+
+    /// The oldest waiter of a key that came after `last`. No core serves it on any of its keys, until the thread sleeps.
+    fn next(transactions: &Transactions, key: &KeyName, last: Turn) -> Option<Self> {
+        let mut waiters = transactions.waiters();
+        let next = waiters.behind(key, last).map(|(turn, waiter)| Self::of(turn, waiter))?;
+        waiters.claim(&next.command.awaited_keys());
+        Some(next)
+    }
+}
+
+/// Ends the thread's claims, and returns the next deadline of a waiter. A core that adds an earlier one wakes the thread.
+pub(super) fn prepare_to_sleep(transactions: &Transactions) -> Option<Instant> {
+    let mut waiters = transactions.waiters();
+    waiters.end_claims();
+    waiters.is_all_claimed = transactions.has_joined || transactions.paused.is_some();
+    waiters.thread_wakes_at = waiters.next_deadline().map(|(deadline, _)| deadline);
+    waiters.thread_wakes_at
+}
+
+/// Does the work that cores have left in the table. Takes all waiters over once the node is in a ring.
+pub(super) fn follow_cores(transactions: &mut Transactions) {
+    let joins = !transactions.has_joined && transactions.is_ring();
+    let mut waiters = transactions.cores.shared.services.waiters();
+    if joins {
+        (transactions.has_joined, waiters.is_all_claimed) = (true, true);
+        transactions.active_keys.add(&waiters.keys());
+    }
+    let (deserted, undone) = (std::mem::take(&mut waiters.deserted), std::mem::take(&mut waiters.undone));
+    drop(waiters);
+    stop_awaiting(transactions, &deserted.into_values().collect::<Vec<_>>());
+    for command in undone {
+        transactions.asking = None;
+        put_back(transactions, command);
+        transactions.tell_events();
+    }
+}
 
 /// Makes the first attempt at a blocking command.
 pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batch) {
     let keys = transactions.keys_of(&batch);
+    transactions.waiters().claim(keys.keys());
     try_first(transactions, client, Blocking::new(transactions.registry, batch));
     // A core that owns all the keys began to await them when it sent the request.
     if keys.values().all(|core| *core == usize::from(client.core.0)) {
-        let unwanted: Vec<KeyName> =
-            keys.into_keys().filter(|key| transactions.waiters.keys_with(&[key.hash()]).is_empty()).collect();
-        tell_engines(transactions, &unwanted, Engine::stop_awaiting);
+        let unwanted: Vec<KeyName> = keys.into_keys().filter(|key| !transactions.waiters().awaits_hash(key.hash())).collect();
+        stop_awaiting(transactions, &unwanted);
     }
 }
 
@@ -64,13 +112,10 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
     match read.unwrap_or_else(|| transactions.execute(&command.batch, &[], None, Precedence::Newcomer)) {
         Ran::Answered(answer) => deliver(transactions, client, &command, answer),
         Ran::Waits(patience_ms, nothing) => {
-            let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-            let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
-            transactions.active_keys.add(&keys);
-            publish_counts(transactions);
+            let keys = insert(transactions, Waiter::new(client, command, patience_ms, nothing));
             // On a standalone node, the cores began to await the keys when they took them back.
             if transactions.is_ring() {
-                tell_engines(transactions, &keys, Engine::start_awaiting);
+                start_awaiting(transactions, &keys);
             }
             transactions.tell(client.core.0.into(), move |core| blocking::park(core, client.ticket));
         }
@@ -83,7 +128,8 @@ pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, ha
         return handle_wakeups(transactions, core, hashes);
     }
     for hash in hashes {
-        serve(transactions, &transactions.waiters.keys_with(&[hash]));
+        let keys = transactions.waiters().keys_with(&[hash]);
+        serve(transactions, &keys);
         // The next push locks the key again, so the core's own clients and those of other cores get equal chances.
         let others_go_first = transactions.random.below(2) == 0;
         transactions.tell(core.0.into(), move |core| {
@@ -97,7 +143,7 @@ pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, ha
 
 /// Serves the waiters of keys that may have changed in a ring; of all awaited keys if `hashes` is empty.
 fn handle_wakeups(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
-    let keys = if hashes.is_empty() { transactions.waiters.keys() } else { transactions.waiters.keys_with(&hashes) };
+    let keys = if hashes.is_empty() { transactions.waiters().keys() } else { transactions.waiters().keys_with(&hashes) };
     transactions.active_keys.add(&keys);
     serve(transactions, &keys);
     // The core may have locked the keys while the node was still standalone.
@@ -107,14 +153,15 @@ fn handle_wakeups(transactions: &mut Transactions, core: ShardId, hashes: Vec<u6
 
 /// Serves the waiters of all keys that exist.
 pub(super) fn serve_all(transactions: &mut Transactions) {
-    serve(transactions, &transactions.waiters.keys());
+    let keys = transactions.waiters().keys();
+    serve(transactions, &keys);
 }
 
 /// Whether awaited keys need polling, because they may change without a notification. In a ring, these are the keys that are not
 /// dormant. On a standalone node, they are the streams of consumer groups, which may be deleted or expire, and whose pending
 /// entries become idle.
 pub(super) fn needs_looks(transactions: &Transactions) -> bool {
-    if transactions.is_ring() { !transactions.active_keys.is_empty() } else { transactions.waiters.has_consumers() }
+    if transactions.is_ring() { !transactions.active_keys.is_empty() } else { transactions.waiters().has_consumers() }
 }
 
 /// Polls the keys that need it, and serves their waiters.
@@ -123,9 +170,9 @@ pub(super) fn look(transactions: &mut Transactions) {
         let keys = subscriptions::due_keys(transactions);
         return serve(transactions, &keys);
     }
-    let keys = transactions.waiters.keys_of_consumers();
+    let keys = transactions.waiters().keys_of_consumers();
     let kinds = kinds_of(transactions, &keys);
-    let is_due = |(key, kind): &(KeyName, _)| *kind != Some(Kind::STREAM) || transactions.waiters.has_claimer(key);
+    let is_due = |(key, kind): &(KeyName, _)| *kind != Some(Kind::STREAM) || transactions.waiters().has_claimer(key);
     let due: Vec<KeyName> = keys.into_iter().zip(kinds).filter(is_due).map(|(key, _)| key).collect();
     serve(transactions, &due);
 }
@@ -136,7 +183,7 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
         return;
     }
     let asking = transactions.asking;
-    let mut others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters.has_only_readers(key)).cloned().collect();
+    let mut others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters().has_only_readers(key)).cloned().collect();
     streams::serve(transactions, keys);
     // A move may serve further waiters. The first key stays locked until the chain ends, which may be at that key.
     while !others.is_empty() {
@@ -153,13 +200,12 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
 fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>, targets: &mut Vec<KeyName>) {
     let mut last = Turn::default();
     while let Some(present) = kind
-        && let Some((turn, waiter)) = transactions.waiters.behind(key, last)
+        && let Some(Claimed { turn, client, command }) = Claimed::next(transactions, key, last)
     {
         last = turn;
-        if !waiter.command.takes(present) {
+        if !command.takes(present) {
             continue;
         }
-        let (client, command) = (waiter.client, waiter.command.clone());
         if !is_checked_by_holder(transactions, &command) && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
@@ -171,7 +217,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
             Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
                 finish(transactions, turn, |transactions| deliver(transactions, client, &command, answer));
                 if !transactions.is_ring() {
-                    targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters.awaits(target)));
+                    targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters().awaits(target)));
                 }
             }
             // Another node's client was faster. The next element belongs to this waiter, not to a later one.
@@ -180,7 +226,8 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
             }
             _ => {}
         }
-        kind = transactions.waiters.behind(key, last).and_then(|_| kind_of(transactions, key));
+        let has_next = transactions.waiters().behind(key, last).is_some();
+        kind = has_next.then(|| kind_of(transactions, key)).flatten();
     }
 }
 
@@ -216,34 +263,49 @@ pub(super) fn deliver(transactions: &mut Transactions, client: Client, command: 
 /// Replies to the waiters whose deadline has passed.
 pub(super) fn end_overdue(transactions: &mut Transactions) {
     let now = Instant::now();
-    while let Some((_, turn)) = transactions.waiters.next_deadline().filter(|(deadline, _)| *deadline <= now) {
+    let overdue = |transactions: &Transactions| transactions.waiters().next_deadline().filter(|(deadline, _)| *deadline <= now);
+    while let Some((_, turn)) = overdue(transactions) {
         dismiss(transactions, turn, None);
     }
 }
 
 /// Unblocks a client, with its timeout reply or with an error. Returns false if the client is not blocked.
 pub(super) fn unblock(transactions: &mut Transactions, client: Reader, is_error: bool) -> bool {
-    let Some(turn) = transactions.waiters.turn_of(client) else { return false };
-    dismiss(transactions, turn, is_error.then_some(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"));
-    true
+    let Some(turn) = transactions.waiters().turn_of(client) else { return false };
+    dismiss(transactions, turn, is_error.then_some(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"))
 }
 
-fn dismiss(transactions: &mut Transactions, turn: Turn, error: Option<&[u8]>) {
-    let Some(Waiter { client, nothing, .. }) = remove(transactions, turn) else { return };
+/// Ends a wait without an element. Returns false if a core has just served the waiter.
+fn dismiss(transactions: &mut Transactions, turn: Turn, error: Option<&[u8]>) -> bool {
+    let Some(Waiter { client, nothing, .. }) = remove(transactions, turn) else { return false };
     let answer = error.map_or(nothing, <[u8]>::to_vec);
     transactions.tell(client.core.0.into(), move |core| _ = blocking::deliver(core, client.ticket, answer));
+    true
 }
 
 /// Updates the waiters after `SWAPDB`: each stays with the database number that it selected.
 pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) {
-    let waiters: Vec<Waiter> = transactions.waiters.turns().into_iter().filter_map(|turn| remove(transactions, turn)).collect();
+    let turns = transactions.waiters().turns();
+    let waiters: Vec<Waiter> = turns.into_iter().filter_map(|turn| remove(transactions, turn)).collect();
     for mut waiter in waiters {
         waiter.command.batch.swap_databases(places);
-        let keys = transactions.waiters.insert(waiter);
-        transactions.active_keys.add(&keys);
-        publish_counts(transactions);
-        tell_engines(transactions, &keys, Engine::start_awaiting);
+        waiter.keys = waiter.command.awaited_keys();
+        let keys = insert(transactions, waiter);
+        start_awaiting(transactions, &keys);
     }
+}
+
+/// Adds a waiter. Returns the keys that had none before.
+fn insert(transactions: &mut Transactions, waiter: Waiter) -> Vec<KeyName> {
+    let services = &transactions.cores.shared.services;
+    let mut waiters = services.waiters();
+    let mut keys = Vec::new();
+    waiters.insert(waiter, |key| keys.push(key.clone()));
+    services.count_waiters(&waiters);
+    if transactions.has_joined {
+        transactions.active_keys.add(&keys);
+    }
+    keys
 }
 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
@@ -252,24 +314,32 @@ pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Wait
 
 /// Removes a waiter. `reply` runs when `INFO` no longer counts it, and before the cores stop awaiting its keys.
 fn finish(transactions: &mut Transactions, turn: Turn, reply: impl FnOnce(&mut Transactions)) -> Option<Waiter> {
-    let (waiter, keys) = transactions.waiters.remove(turn)?;
+    let services = &transactions.cores.shared.services;
+    let mut waiters = services.waiters();
+    let (waiter, keys) = waiters.remove(turn)?;
+    services.count_waiters(&waiters);
+    drop(waiters);
     transactions.active_keys.remove(&keys);
-    publish_counts(transactions);
     reply(transactions);
-    tell_engines(transactions, &keys, Engine::stop_awaiting);
+    stop_awaiting(transactions, &keys);
     Some(waiter)
 }
 
-/// Publishes the table's counts for `INFO` and for the cores, which must not wait for this thread.
-fn publish_counts(transactions: &Transactions) {
-    let services = &transactions.cores.shared.services;
-    services.awaited_keys_count.store(transactions.waiters.keys_count(), Relaxed);
-    services.consumed_keys_count.store(transactions.waiters.consumed_keys_count(), Relaxed);
-    services.blocked_moves_count.store(transactions.waiters.moves_count(), Relaxed);
+fn start_awaiting(transactions: &Transactions, keys: &[KeyName]) {
+    tell_engines(transactions, keys, |engine, hash, _| engine.start_awaiting(hash));
+}
+
+/// A core may have added a waiter by the time that an engine gets this order.
+fn stop_awaiting(transactions: &Transactions, keys: &[KeyName]) {
+    tell_engines(transactions, keys, |engine, hash, services| {
+        if !services.waiters().awaits_hash(hash) {
+            engine.stop_awaiting(hash);
+        }
+    });
 }
 
 /// Runs `order` on the cores of these keys; in a ring on all cores, because each forwards its own clients' commands.
-fn tell_engines(transactions: &Transactions, keys: &[KeyName], order: fn(&mut Engine, u64)) {
+fn tell_engines(transactions: &Transactions, keys: &[KeyName], order: engines::Order) {
     let cores_of = |key| match transactions.is_ring() {
         true => 0..transactions.cores.inboxes.len(),
         false => transactions.core_of(key)..transactions.core_of(key) + 1,

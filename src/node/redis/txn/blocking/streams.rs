@@ -12,8 +12,7 @@
 //! Lives here: the attempts at these commands. Not here: their effect (`types::stream`), the waiters (`table`), deadlines
 //! (`blocking`).
 
-use super::table::Turn;
-use super::{LOOKS_MAX, deliver, finish, is_there, kind_of, remove};
+use super::{Claimed, LOOKS_MAX, deliver, finish, is_there, kind_of, remove};
 use crate::call::batch::Batch;
 use crate::call::words::split_first;
 use crate::call::{Answer, Kind, Protocol};
@@ -23,6 +22,7 @@ use crate::node::control::patiently;
 use crate::node::redis::txn::{Precedence, Ran, Transactions, ring};
 use crate::resp::errors::{self, ErrorCode, ErrorKind};
 use crate::runtime::core::blocking;
+use crate::runtime::shared::waiters::Turn;
 use crate::types::blocking::{Blocking, Want, batch_of, framed};
 use crate::types::stream::{Id, LOOK, Request};
 
@@ -76,7 +76,7 @@ fn with_news<'k>(transactions: &Transactions, keys: &'k [KeyName]) -> Vec<&'k Ke
     let mut probes = Vec::new();
     for key in keys {
         let mut from = FIRST;
-        while let Some((want, ..)) = transactions.waiters.next_reader(key, &from) {
+        while let Some((want, ..)) = transactions.waiters().next_reader(key, &from) {
             from = beyond(&want);
             probes.push((key, want));
         }
@@ -103,8 +103,10 @@ fn beyond(want: &Want) -> (Want, Turn) {
 fn serve_key(transactions: &mut Transactions, key: &KeyName) {
     let mut from = FIRST;
     let mut shared: Option<(Batch, Vec<u8>)> = None;
-    while let Some((want, turn, waiter)) = transactions.waiters.next_reader(key, &from) {
-        let (client, command) = (waiter.client, waiter.command.clone());
+    let next = |transactions: &Transactions, from: &(Want, Turn)| {
+        transactions.waiters().next_reader(key, from).map(|(want, turn, waiter)| (want, Claimed::of(turn, waiter)))
+    };
+    while let Some((want, Claimed { turn, client, command })) = next(transactions, &from) {
         from = (want.clone(), turn);
         let is_group = matches!(want, Want::Group(..));
         if is_group && !is_there(transactions, client) {

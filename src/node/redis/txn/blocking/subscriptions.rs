@@ -42,12 +42,14 @@ impl ActiveKeys {
 /// Begins a round, and returns the keys to poll. The poll must follow at once, because a subscription reports only later changes.
 pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
     let (active, mut idle) = (&mut transactions.active_keys.0, Vec::new());
+    let waiters = transactions.cores.shared.services.waiters();
     let due = active.keys().cloned().collect();
     active.retain(|key, rounds_count| {
-        *rounds_count = if transactions.waiters.has_claimer(key) { 0 } else { *rounds_count + 1 };
+        *rounds_count = if waiters.has_claimer(key) { 0 } else { *rounds_count + 1 };
         idle.extend((*rounds_count == IDLE_ROUNDS).then(|| key.clone()));
         *rounds_count < IDLE_ROUNDS + CONFIRMING_ROUNDS
     });
+    drop(waiters);
     for (core, keys) in by_core(idle.into_iter().map(|key| (transactions.core_of(&key), key))) {
         transactions.tell(core, move |core| subscribe(core, &keys));
     }

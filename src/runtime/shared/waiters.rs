@@ -9,35 +9,57 @@
 //!
 //! A connection blocks on at most one command, so `--conn_limit` bounds the table.
 //!
-//! Lives here: the indexes. Not here: how a waiter is served (`blocking`).
+//! The cores and the transaction thread share the table, each for a few steps at a time. The thread may wait in the middle of a request,
+//! so it *claims* that request's keys: cores leave their waiters to it. Engines are locked before the table, never after it.
+//!
+//! Lives here: the indexes and the claims. Not here: how a waiter is served (`mesh::arrivals`, `node::redis::txn::blocking`).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fmt;
 use std::ops::Bound;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use crate::call::batch::Batch;
 use crate::key::KeyName;
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::types::blocking::{Blocking, Want};
 
 /// The blocked clients of a node.
 #[derive(Default)]
-pub(in crate::node::redis::txn) struct Waiters {
+pub(crate) struct Waiters {
     by_turn: BTreeMap<Turn, Waiter>,
     /// Indexed first by the hash of the whole key, because a core reports only that hash when a key arrives.
-    by_key: HashMap<u64, HashMap<KeyName, BTreeSet<Turn>>>,
+    by_key: HashMap<u64, Vec<Queue>, ahash::RandomState>,
     /// The waiters in `by_key` that read streams.
     readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
     /// The number of streams that consumers of groups wait for.
     consumed_keys_count: usize,
     moves_count: usize,
-    by_client: HashMap<Reader, Turn>,
+    by_client: HashMap<Reader, Turn, ahash::RandomState>,
     deadlines: BTreeSet<(Instant, Turn)>,
     last: Turn,
+    /// The hashes of the keys of the thread's current request.
+    claimed: HashSet<u64, ahash::RandomState>,
+    /// The thread serves all waiters: clients are paused, databases are being swapped, or the node is in a ring.
+    pub is_all_claimed: bool,
+    /// Keys that have lost their last waiter while their engines were out of reach, by their hashes. The engines still await them.
+    pub deserted: HashMap<u64, KeyName, ahash::RandomState>,
+    /// Commands that put back the elements of clients that have gone, for the thread.
+    pub undone: Vec<Batch>,
+    /// The end of the thread's sleep.
+    pub thread_wakes_at: Option<Instant>,
+}
+
+/// The waiters of one key.
+struct Queue {
+    key: KeyName,
+    turns: BTreeSet<Turn>,
 }
 
 /// A waiter's sequence number, in order of arrival. The default precedes all waiters.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::node::redis::txn) struct Turn(u64);
+pub(crate) struct Turn(u64);
 
 impl Turn {
     /// Before all waiters.
@@ -48,18 +70,28 @@ impl Turn {
 
 /// The sender of a request.
 #[derive(Clone, Copy)]
-pub(in crate::node::redis::txn) struct Client {
+pub(crate) struct Client {
     pub core: ShardId,
     pub ticket: Ticket,
 }
 
 /// A client that waits for one of its keys.
-pub(in crate::node::redis::txn) struct Waiter {
+pub(crate) struct Waiter {
     pub client: Client,
     pub command: Blocking,
+    /// See `Blocking::awaited_keys`.
+    pub keys: Vec<KeyName>,
     pub deadline: Option<Instant>,
     /// The reply at the deadline.
     pub nothing: Vec<u8>,
+}
+
+impl Waiter {
+    /// A client that waits from now on, for `patience_ms` or for ever.
+    pub fn new(client: Client, command: Blocking, patience_ms: Option<u64>, nothing: Vec<u8>) -> Self {
+        let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+        Self { client, keys: command.awaited_keys(), command, deadline, nothing }
+    }
 }
 
 impl Client {
@@ -70,15 +102,21 @@ impl Client {
 }
 
 impl Waiters {
-    /// Adds a waiter after all others. Returns the keys that had no waiter before.
-    pub fn insert(&mut self, waiter: Waiter) -> Vec<KeyName> {
+    /// Adds a waiter after all others. Calls `note_first` for each key that had no waiter before.
+    pub fn insert(&mut self, waiter: Waiter, mut note_first: impl FnMut(&KeyName)) {
         self.last.0 += 1;
         self.moves_count += usize::from(waiter.command.is_move());
-        let mut keys = waiter.command.awaited_keys();
-        keys.retain(|key| {
-            let turns = self.by_key.entry(key.hash()).or_default().entry(key.clone()).or_default();
-            turns.insert(self.last) && turns.len() == 1
-        });
+        for key in &waiter.keys {
+            let hash = key.hash();
+            self.deserted.remove(&hash);
+            let queues = self.by_key.entry(hash).or_default();
+            if let Some(queue) = queues.iter_mut().find(|queue| queue.key == *key) {
+                queue.turns.insert(self.last);
+            } else {
+                queues.push(Queue { key: key.clone(), turns: BTreeSet::from([self.last]) });
+                note_first(key);
+            }
+        }
         for (key, want) in waiter.command.wants() {
             let readers = self.readers.entry(key).or_default();
             let had_consumer = has_consumer(readers);
@@ -88,12 +126,11 @@ impl Waiters {
         self.by_client.insert(waiter.client.reader(), self.last);
         self.deadlines.extend(waiter.deadline.map(|deadline| (deadline, self.last)));
         self.by_turn.insert(self.last, waiter);
-        keys
     }
 
-    /// Removes a waiter. Also returns the keys whose hash has no waiter any more.
+    /// Removes a waiter, and takes its keys. Returns those whose hash has no waiter any more.
     pub fn remove(&mut self, turn: Turn) -> Option<(Waiter, Vec<KeyName>)> {
-        let waiter = self.by_turn.remove(&turn)?;
+        let mut waiter = self.by_turn.remove(&turn)?;
         self.by_client.remove(&waiter.client.reader());
         self.moves_count -= usize::from(waiter.command.is_move());
         if let Some(deadline) = waiter.deadline {
@@ -108,13 +145,11 @@ impl Waiters {
                 self.readers.remove(&key);
             }
         }
-        let mut keys = waiter.command.awaited_keys();
+        let mut keys = std::mem::take(&mut waiter.keys);
         keys.retain(|key| {
-            let Some(named) = self.by_key.get_mut(&key.hash()) else { return false };
-            if named.get_mut(key).is_some_and(|turns| turns.remove(&turn) && turns.is_empty()) {
-                named.remove(key);
-            }
-            named.is_empty() && self.by_key.remove(&key.hash()).is_some()
+            let Entry::Occupied(mut queues) = self.by_key.entry(key.hash()) else { return false };
+            queues.get_mut().retain_mut(|queue| !(queue.turns.remove(&turn) && queue.turns.is_empty()));
+            queues.get().is_empty() && queues.remove().is_empty()
         });
         Some((waiter, keys))
     }
@@ -146,7 +181,7 @@ impl Waiters {
 
     /// The oldest waiter of a key that came after `turn`.
     pub fn behind(&self, key: &KeyName, turn: Turn) -> Option<(Turn, &Waiter)> {
-        let next = self.by_key.get(&key.hash())?.get(key)?.range(Turn(turn.0 + 1)..).next()?;
+        let next = self.turns_of(key)?.range(Turn(turn.0 + 1)..).next()?;
         Some((*next, self.by_turn.get(next)?))
     }
 
@@ -158,8 +193,7 @@ impl Waiters {
 
     /// Whether all waiters of a key read streams.
     pub fn has_only_readers(&self, key: &KeyName) -> bool {
-        let turns = self.by_key.get(&key.hash()).and_then(|named| named.get(key));
-        self.readers.get(key).zip(turns).is_some_and(|(readers, turns)| readers.len() == turns.len())
+        self.readers.get(key).zip(self.turns_of(key)).is_some_and(|(readers, turns)| readers.len() == turns.len())
     }
 
     /// Whether a client waits as the consumer of a group.
@@ -185,19 +219,55 @@ impl Waiters {
         self.behind(key, Turn::default()).is_some()
     }
 
+    /// Whether a client waits for a key with this hash.
+    pub fn awaits_hash(&self, hash: u64) -> bool {
+        self.by_key.contains_key(&hash)
+    }
+
+    /// Whether a client waits for entries of this stream.
+    pub fn has_readers(&self, key: &KeyName) -> bool {
+        !self.readers.is_empty() && self.readers.contains_key(key)
+    }
+
     /// All awaited keys, each once.
     pub fn keys(&self) -> Vec<KeyName> {
-        self.by_key.values().flat_map(HashMap::keys).cloned().collect()
+        self.by_key.values().flatten().map(|queue| queue.key.clone()).collect()
     }
 
     /// The awaited keys with these hashes.
     pub fn keys_with(&self, hashes: &[u64]) -> Vec<KeyName> {
-        hashes.iter().filter_map(|hash| self.by_key.get(hash)).flat_map(HashMap::keys).cloned().collect()
+        hashes.iter().filter_map(|hash| self.by_key.get(hash)).flatten().map(|queue| queue.key.clone()).collect()
     }
 
     /// The earliest deadline, and its waiter.
     pub fn next_deadline(&self) -> Option<(Instant, Turn)> {
         self.deadlines.first().copied()
+    }
+
+    fn turns_of(&self, key: &KeyName) -> Option<&BTreeSet<Turn>> {
+        self.by_key.get(&key.hash())?.iter().find(|queue| queue.key == *key).map(|queue| &queue.turns)
+    }
+}
+
+/// The claims of the transaction thread.
+impl Waiters {
+    pub fn claim<'k>(&mut self, keys: impl IntoIterator<Item = &'k KeyName>) {
+        self.claimed.extend(keys.into_iter().map(KeyName::hash));
+    }
+
+    pub fn end_claims(&mut self) {
+        self.claimed.clear();
+        self.claimed.shrink_to(CLAIMED_KEPT_MAX);
+    }
+
+    pub fn is_claimed(&self, hash: u64) -> bool {
+        self.is_all_claimed || self.claimed.contains(&hash)
+    }
+}
+
+impl fmt::Debug for Waiters {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Waiters").finish_non_exhaustive()
     }
 }
 
@@ -205,3 +275,8 @@ impl Waiters {
 fn has_consumer(readers: &BTreeSet<(Want, Turn)>) -> bool {
     matches!(readers.last(), Some((Want::Group(..), _)))
 }
+
+/// The number of deserted keys from which the thread is woken to make their engines forget them.
+pub(crate) const DESERTED_COUNT_MAX: usize = 1024;
+/// The capacity that the empty set of claims keeps.
+const CLAIMED_KEPT_MAX: usize = 64;

@@ -1,0 +1,131 @@
+//! Blocked clients that the cores park and serve, alone and beside those of the transaction thread.
+//!
+//! Lives here: the thread's share of the work, and the races between both. Not here: the rules of waiting (`queues`).
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use support::node::Node;
+use support::random::Random;
+use support::redis::Redis;
+use support::wait::until;
+
+use crate::disk::folder::Site;
+
+fn connect(server: &Node) -> Redis {
+    Redis::connect(&server.address().to_string())
+}
+
+/// Sends a blocking command, and waits until it is the only one in the table of waiters.
+fn block(worker: &mut Redis, observer: &mut Redis, command: &str) {
+    worker.send(command);
+    until(|| !observer.ask("INFO clients").contains("total_blocking_keys:0"));
+}
+
+#[test]
+fn pops_and_moves_on_one_core_need_no_transaction_thread() {
+    let site = Site::new();
+    let node = site.start("--cores 4 --durability everysec --maxmemory 64mb");
+    let [mut worker, mut producer] = [(); 2].map(|()| connect(&node.server));
+    let loads = [
+        ("BLPOP q# 100", "RPUSH q# a; LLEN q#", "1; 0", "q# a"),
+        ("BRPOP high q# low 0", "MULTI; RPUSH q# a b; LLEN q#; SET s# 1; EXEC; LPOP q#", "2 2 OK; a", "q# b"),
+        ("BZPOPMIN z# 100", "ZADD z# 1 a; ZCARD z#", "1; 0", "z# a 1"),
+        ("BLMOVE {#}from {#}to LEFT LEFT 100", "RPUSH {#}from a; LLEN {#}from; LPOP {#}to", "1; 0; a", "a"),
+    ];
+    for (wait, push, pushed, popped) in loads {
+        let before = node.server.sleeps_count("pbcache-togethe");
+        for number in (0..100).map(|number: u32| number.to_string()) {
+            block(&mut worker, &mut producer, &wait.replace('#', &number));
+            let answer = producer.ask(&push.replace('#', &number));
+            assert!(answer.ends_with(pushed), "{push}: {answer}");
+            assert_eq!(worker.answer(), popped.replace('#', &number));
+        }
+        // A core that lacks a CPU for long leaves a request to the thread.
+        let count = node.server.sleeps_count("pbcache-togethe") - before;
+        assert!(count < 100, "{wait}: {count}");
+    }
+}
+
+#[test]
+fn a_pop_is_told_after_its_push_and_survives_a_restart() {
+    let (site, options) = (Site::new(), "--cores 4 --durability everysec --redis_config notify-keyspace-events=Kl");
+    let node = site.start(options);
+    let [mut worker, mut producer, mut listener] = [(); 3].map(|()| connect(&node.server));
+    listener.ask("PSUBSCRIBE __keyspace*");
+    for number in 0..20 {
+        block(&mut worker, &mut producer, &format!("BLPOP q{number} 0"));
+        let push = format!("RPUSH q{number} taken left");
+        producer.ask(&if number % 2 == 0 { push } else { format!("MULTI; {push}; DEL a b c; EXEC") });
+        assert_eq!(worker.answer(), format!("q{number} taken"));
+        for event in ["rpush", "lpop"] {
+            assert_eq!(listener.answer(), format!("pmessage __keyspace* __keyspace@0__:q{number} {event}"));
+        }
+    }
+    assert_eq!(producer.ask("WAITAOF 1 0 0"), "1 0");
+    drop(node);
+    let node = site.start(options);
+    let mut client = connect(&node.server);
+    (0..20).for_each(|number| assert_eq!(client.ask(&format!("LRANGE q{number} 0 -1")), "left"));
+}
+
+/// The engines of a served waiter's other keys await them until the thread tells them, which it does for a thousand at a time.
+#[test]
+fn a_key_whose_waiter_was_served_elsewhere_takes_pushes_and_new_waiters() {
+    let server = Node::start(&["--cores", "4"]);
+    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    for round in 0..40 {
+        let others: String = (0..100).map(|number| format!(" other{round}.{number}")).collect();
+        block(&mut worker, &mut producer, &format!("BLPOP{others} jobs 0"));
+        assert_eq!(producer.ask(&format!("RPUSH jobs a; RPUSH other{round}.0 b; LPOP other{round}.0")), "1; 1; b");
+        assert_eq!(worker.answer(), "jobs a");
+        block(&mut worker, &mut producer, &format!("BLPOP other{round}.1 0"));
+        assert_eq!(producer.ask(&format!("RPUSH other{round}.1 c")), "1");
+        assert_eq!(worker.answer(), format!("other{round}.1 c"));
+    }
+}
+
+/// Timeouts, moves between cores, clients that track and transactions with a question all bring the thread to the same keys.
+#[test]
+#[ignore = "slow"]
+fn cores_and_the_thread_give_each_element_to_one_waiter() {
+    const PUSHES_COUNT: usize = 3000;
+    const QUEUES: &str = "q0 q1 q2 q3";
+    let server = Node::start(&["--cores", "4"]);
+    let taken_count = AtomicUsize::new(0);
+    let consume = |seed: u64| {
+        let (mut worker, mut random, mut taken) = (connect(&server), Random(seed), Vec::new());
+        worker.ask(if seed == 1 { "CLIENT TRACKING ON" } else { "PING" });
+        loop {
+            // Only the waits without a timeout name all queues, so a missed arrival leaves its element for ever.
+            let (queue, own) = (random.below(4), format!("own{seed}"));
+            let answer = worker.ask(&match random.below(4) {
+                0 => format!("BLPOP q{queue} 0.001"),
+                1 => format!("BLMOVE q{queue} {own} LEFT LEFT 0.002"),
+                _ => format!("BLPOP {QUEUES} end 0"),
+            });
+            match answer.rsplit(' ').next().unwrap() {
+                "nil" => {}
+                "stop" => return taken,
+                element => {
+                    taken.push(element.parse::<usize>().unwrap());
+                    taken_count.fetch_add(1, Relaxed);
+                }
+            }
+        }
+    };
+    let mut taken: Vec<usize> = std::thread::scope(|scope| {
+        let workers: Vec<_> = (1..=8).map(|seed| scope.spawn(move || consume(seed))).collect();
+        let (mut producer, mut random) = (connect(&server), Random(9));
+        for element in 0..PUSHES_COUNT {
+            let push = format!("RPUSH q{} {element}", random.below(4));
+            producer.ask(&if random.below(8) == 0 { format!("MULTI; {push}; CONFIG GET port; EXEC") } else { push });
+            if element % 10 == 9 {
+                until(|| taken_count.load(Relaxed) > element);
+            }
+        }
+        producer.ask(&format!("RPUSH end{}", " stop".repeat(workers.len())));
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    });
+    taken.sort_unstable();
+    assert!(taken.into_iter().eq(0..PUSHES_COUNT));
+}
