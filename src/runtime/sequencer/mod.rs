@@ -192,7 +192,8 @@ impl Sequencer {
     fn take_next(&self, target: ShardId) -> Option<Batch> {
         let submitted = &mut lock(&self.queues)[usize::from(target.0)].submitted;
         let is_next = self.signals(target).pending_count.load(Relaxed) as usize == submitted.len();
-        submitted.pop_front_if(|batch| is_next && batch.task.is_none() && batch.lock.is_none())
+        submitted.front().filter(|batch| is_next && batch.task.is_none() && batch.lock.is_none())?;
+        submitted.pop_front()
     }
 
     /// The way back from `take_next`, for a batch that is not finished.
