@@ -150,7 +150,7 @@ impl Core {
             }
             let mut starved_since = if entry.is_overdue { Some(Monotonic::LONG_AGO) } else { batch.starved_since };
             let admitted = batch.admitted_database(entry).map(|database| self.context.shard.engine.begin_admitted(database));
-            let (ticket, served) = (entry.ticket, self.run_entry(batch, entry, &mut starved_since));
+            let (ticket, role, served) = (entry.ticket, entry.role, self.run_entry(batch, entry, &mut starved_since));
             admitted.into_iter().for_each(|admitted| self.context.shard.engine.end_admitted(admitted));
             match served {
                 Served::Busy => {
@@ -173,6 +173,9 @@ impl Core {
             // After one request has waited in vain, the others of its batch do not wait as long again.
             batch.starved_since.take_if(|since| self.context.at < *since + limits::STARVED_MS_MAX);
             batch.done_count += 1;
+            if self.context.shard.engine.has_arrivals() && role == Role::Alone {
+                self.context.tell_changes();
+            }
         }
         true
     }

@@ -68,6 +68,19 @@ fn a_pop_is_told_after_its_push_and_survives_a_restart() {
     (0..20).for_each(|number| assert_eq!(client.ask(&format!("LRANGE q{number} 0 -1")), "left"));
 }
 
+/// The thread runs a transaction with a command about the node in several parts, and gives its keys back between them.
+#[test]
+fn no_waiter_is_served_in_the_middle_of_a_transaction_of_the_thread() {
+    let server = Node::start(&["--cores", "4"]);
+    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    for number in 0..20 {
+        block(&mut worker, &mut producer, &format!("BLPOP q{number} 0"));
+        let answer = producer.ask(&format!("MULTI; RPUSH q{number} a; CONFIG GET port; LLEN q{number}; EXEC; LLEN q{number}"));
+        assert!(answer.ends_with(" 1; 0"), "{answer}");
+        assert_eq!(worker.answer(), format!("q{number} a"));
+    }
+}
+
 /// The engines of a served waiter's other keys await them until the thread tells them, which it does for a thousand at a time.
 #[test]
 fn a_key_whose_waiter_was_served_elsewhere_takes_pushes_and_new_waiters() {
