@@ -33,7 +33,7 @@ use super::heartbeat::Vote;
 use super::links::{LinkId, Reach};
 use super::mistakes::planted;
 use super::reply::{self, with_command, with_plain_key};
-use super::state::operations::{Attempt, Conflict, OpState, OperationId};
+use super::state::operations::{Attempt, Conflict, OpState, Operation, OperationId};
 use super::state::requests::{Purpose, SentItem};
 use super::view::{Owners, PeerId};
 use super::{Ack, Cluster, Mistake, Turn, handoff};
@@ -421,6 +421,16 @@ fn has_rival(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let is_rival =
         |owner| links.is_on_probation(owner) || (links.is_known_away(owner, hash, buckets) && !links.has_ended(owner));
     owners.iter().any(|&owner| owner != turn.me() && is_rival(owner)) && with_command(turn, id, is_kept) == Some(false)
+}
+
+/// Whether a plain write has only ever lost to such a rival, unseen, and waits to run again. No node has its value, so its sender may
+/// repeat it as well. The wait can be long: a sign of the rival's life holds the key up until its link has failed again.
+#[cold]
+pub(super) fn has_lost_to_rival(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let has_lost = |op: &mut Operation| {
+        op.conflicts > 0 && op.repeated_since.is_none() && !matches!(op.state(), OpState::Refetching { .. })
+    };
+    turn.op(id).is_some_and(has_lost) && has_rival(turn, id)
 }
 
 /// Whether a write that has lost a conflict counts as earlier than a flush that began meanwhile, and has removed it everywhere.

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::buffer::Buffer;
 use crate::cluster::state::operations::{OpState, OperationId};
-use crate::cluster::{Mistake, Origin, PeerRequest, Turn, reply};
+use crate::cluster::{Mistake, Origin, PeerRequest, Turn, replication, reply};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Kind, RefusedFlags};
@@ -105,8 +105,9 @@ pub(in crate::cluster) fn give_back_if_old(turn: &mut Turn<'_>, id: OperationId)
 pub(in crate::cluster) fn give_back(turn: &mut Turn<'_>, id: OperationId) {
     let followers = turn.cluster.operations.followers(id);
     for id in std::iter::once(id).chain(followers) {
+        let has_no_effect = replication::has_lost_to_rival(turn, id);
         let Some(op) = turn.op(id) else { continue };
-        match (op.origin, op.may_be_executed, op.state()) {
+        match (op.origin, op.may_be_executed && !has_no_effect, op.state()) {
             (_, _, OpState::Writing { .. } | OpState::Dependent { .. }) => {}
             (_, _, OpState::Forwarded { .. } | OpState::Moved { .. }) => {}
             // It was executed here, and lost to a newer version.

@@ -370,6 +370,13 @@ fn the_ends_of_a_broken_link_fail_no_set_at_the_others() {
     assert_eq!(run(160_002_803), [""; 0]);
 }
 
+/// Symptom: as above, after a second. Cause: the set had lost to the other end, and then waited for a futile reconnect for longer than its
+/// sender allows. Cure: it goes back to the sender like a set that has not run.
+#[test]
+fn a_set_that_has_lost_across_a_broken_link_may_be_sent_again() {
+    assert_eq!(run(170_017_637), [""; 0]);
+}
+
 /// Symptom: one core refused kept keys for 5 s after a node of an older release had returned from a pause. Cause: it had put that node on
 /// probation, which only a newer one can shorten.
 #[test]
