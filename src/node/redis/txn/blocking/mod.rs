@@ -1,4 +1,4 @@
-//! Serves the blocked clients, as of `BLPOP`, that the cores leave to this thread (`runtime::mesh::arrivals`), and ends all waits that time out.
+//! Serves the blocked clients that the cores leave to this thread (`runtime::mesh::arrivals`), and ends all waits that time out.
 //! Invariant: an element is in a list, or was sent to a connected client.
 //!
 //! ```text
@@ -302,7 +302,8 @@ fn insert(transactions: &mut Transactions, waiter: Waiter) -> Vec<KeyName> {
     let mut keys = Vec::new();
     waiters.insert(waiter, |key| keys.push(key.clone()));
     services.count_waiters(&waiters);
-    if transactions.has_joined {
+    drop(waiters);
+    if transactions.is_ring() {
         transactions.active_keys.add(&keys);
     }
     keys
