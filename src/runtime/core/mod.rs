@@ -454,6 +454,8 @@ impl Core {
 
     /// Handles the control plane's messages. Returns whether there were any.
     pub fn pull_inbox(&mut self) -> bool {
+        // Blocked clients are served first, so that those of this core get their replies in this turn.
+        self.context.tell_changes();
         let mut any = self.deliveries.begin_turn();
         loop {
             // The inbox is looked at first, so that messages and invalidations precede a reply that was sent after them.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 mod access;
-mod arrivals;
+mod blocking;
 pub(crate) mod catch_up;
 mod engine_locks;
 mod lead;

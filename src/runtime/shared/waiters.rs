@@ -12,7 +12,7 @@
 //! The cores and the transaction thread share the table, each for a few steps at a time. The thread may wait in the middle of a request,
 //! so it *claims* that request's keys: cores leave their waiters to it. Engines are locked before the table, never after it.
 //!
-//! Lives here: the indexes and the claims. Not here: how a waiter is served (`mesh::arrivals`, `node::redis::txn::blocking`).
+//! Lives here: the indexes and the claims. Not here: how a waiter is served (`mesh::blocking`, `node::redis::txn::blocking`).
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

@@ -303,8 +303,6 @@ impl Pump {
         completions.clear();
         self.spare = completions;
         any |= self.core.pull();
-        // Blocked clients are served first, so that those of this core get their replies in this turn.
-        self.core.context.tell_changes();
         if self.core.pull_inbox() {
             any = true;
             self.close_dismissed();

@@ -1,4 +1,4 @@
-//! Serves the blocked clients that the cores leave to this thread (`runtime::mesh::arrivals`), and ends all waits that time out.
+//! Serves the blocked clients that the cores leave to this thread (`runtime::mesh::blocking`), and ends all waits that time out.
 //! Invariant: an element is in a list, or was sent to a connected client.
 //!
 //! ```text
