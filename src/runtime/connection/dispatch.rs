@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
 use super::prefetch::Target;
-use super::redis::multi_core::Request;
+use super::redis::route::Request;
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
 use super::{direct, flash, ordered, pins, upstream};

@@ -86,6 +86,19 @@ fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
     until(|| observer.stat("upstream", "0:write_saved") == (2 * KEYS_COUNT).to_string());
 }
 
+/// A script that builds names locks only the core of its database, beside those of the watched keys.
+#[test]
+fn an_open_script_after_a_watch_reaches_all_keys_of_a_database_on_one_core() {
+    let server = start(&["--database", "2=together"]);
+    let mut client = connect(&server);
+    let script = "for\ti=1,20\tdo\tredis.call('incr','k'..i)end";
+    for round in 1..=16 {
+        let replies = client.ask(&format!("SELECT 0; WATCH w{round}; SELECT 2; MULTI; EVAL {script} 0; EXEC"));
+        assert_eq!(replies, "OK; OK; OK; OK; QUEUED; nil");
+        assert_eq!(client.ask("MGET k1 k20"), format!("{round} {round}"));
+    }
+}
+
 /// Symptom: with `Ex`, every write made an event that nobody could get, and transactions were not split. Cure: engines know the classes.
 #[test]
 fn a_class_of_events_leaves_other_writes_on_their_path() {

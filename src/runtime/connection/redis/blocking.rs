@@ -15,7 +15,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::multi_core::{self, Request};
+use super::multi_core;
+use super::route::{Request, Routed};
 use crate::buffer::Buffer;
 use crate::call::{batch, flag};
 use crate::command::{Call, Command, Control, Together, Verb};
@@ -82,7 +83,8 @@ pub(in crate::runtime::connection) fn begin(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
-    if let Some(outcome) = multi_core::execute(client, requester, Request::Call { call, words }, framing, context, output) {
+    let routed = Routed::new(Request::Call { call, words }, requester, framing, context);
+    if let Some(outcome) = multi_core::execute(client, requester, routed, framing, context, output) {
         return outcome;
     }
     let outcome =

@@ -12,7 +12,8 @@
 //! | `fast_path`, `mget` | short commands in batches; an atomic `MGET` by direct reads |
 //! | `long_request` | the memory for the copies of a long request |
 //! | `pipeline_order` | the order of a client's requests on different keys |
-//! | `txn`, `scripts`, `blocking` | `MULTI` and `EXEC`; where a script runs; `BLPOP` and its relatives |
+//! | `route` | where a transaction, a script or a command on several keys runs |
+//! | `txn`, `scripts`, `blocking` | `MULTI` and `EXEC`; where a script runs in a ring; `BLPOP` and its relatives |
 //! | `multi_core` | a request on the locked engines of several cores |
 //! | `pubsub`, `tracking`, `monitor` | subscriptions; `CLIENT TRACKING`; `MONITOR` |
 //! | `pushes` | the memory bound for their unrequested output |
@@ -29,19 +30,20 @@ pub(crate) mod identity;
 pub(super) mod long_request;
 pub(super) mod mget;
 pub(crate) mod monitor;
-pub(super) mod multi_core;
+mod multi_core;
 pub(crate) mod pipeline_order;
 pub(crate) mod pubsub;
 pub(super) mod pushes;
 mod records;
+pub(super) mod route;
 pub(super) mod scripts;
 pub(crate) mod tracking;
 pub(super) mod translated;
 pub(crate) mod txn;
 pub(super) mod upstream;
 
-use self::multi_core::Request;
 use self::pubsub::{Listening, Message, publish};
+use self::route::{Request, Route, Routed};
 use self::txn::split;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
@@ -95,43 +97,53 @@ pub(super) fn execute(
     if call.is_message {
         return Some(publish::publish(client, requester, (call, words), framing, context, output));
     }
-    if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach) {
-        return scripts::execute(client, requester, (call, words), command, framing, context, output);
-    }
     if call.is_long || (call.has_more_keys && names_database(call, words, context)) {
         let name = context.protocol.registry.spec(call.number).map_or("", |spec| spec.name);
         let (is_line, is_resp3, database) = (call.is_line, call.is_resp3, call.database);
         let question = Question { name, words, is_line, is_resp3, database };
         return Some(dispatch::ask_control(client, requester, &Control::Server(question), framing, context));
     }
-    let is_elsewhere = match context.shard.cluster.is_some() {
-        true if call.is_tracked => {
-            !tracking::watch_single(context, call, command, (context.shard.id, requester.id, requester.generation))
+    let may_reach = call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach);
+    if context.shard.cluster.is_some() {
+        let is_here = match () {
+            () if may_reach => return scripts::execute(client, requester, (call, words), command, framing, context, output),
+            () if call.is_tracked => {
+                tracking::watch_single(context, call, command, (context.shard.id, requester.id, requester.generation))
+            }
+            () => txn::key_here(context, std::iter::once((call, words))).is_some(),
+        };
+        return (!is_here).then(|| pass_to_thread(client, requester, (call, words), framing, context));
+    }
+    if !(call.has_more_keys || call.may_wait) {
+        return None;
+    }
+    let routed = Routed::new(Request::Call { call, words }, requester, framing, context);
+    Some(match routed.route() {
+        Route::OneCore if routed.footprint.cores.is_empty() => {
+            dispatch::execute_at(Place::Here, client, requester, command, framing, context, output)
         }
-        true => txn::key_here(context, std::iter::once((call, words))).is_none(),
-        false => {
-            (call.may_wait && context.shard.route(command.key.hash) != Place::Here)
-                || (call.has_more_keys && !txn::are_on_one_core(context, call, words))
+        Route::OneCore => return None,
+        // The transaction thread is running the long script, or may need the script's core.
+        _ if may_reach && context.mesh.shared.services.scripts.runs.has_busy() => {
+            scripts::refuse_as_busy(client, command, framing, context, output)
         }
-    };
-    is_elsewhere.then(|| execute_on_several(client, requester, (call, words), framing, context, output))
+        _ => multi_core::execute(client, requester, routed, framing, context, output)
+            .unwrap_or_else(|| pass_to_thread(client, requester, (call, words), framing, context)),
+    })
 }
 
-/// Executes a command that no single core can take: on locked engines, or on the transaction thread.
-fn execute_on_several(
+/// Sends a command to the transaction thread, once the client's earlier ones are answered.
+fn pass_to_thread(
     client: &mut ClientState,
     requester: &Requester<'_>,
     (call, words): (Call, &[u8]),
     framing: &Framing<'_>,
     context: &mut Context,
-    output: &mut Buffer,
 ) -> Outcome {
-    multi_core::execute(client, requester, Request::Call { call, words }, framing, context, output).unwrap_or_else(|| {
-        if client.replies.is_empty() {
-            context.commands.count(call.number.into(), false);
-        }
-        dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context)
-    })
+    if client.replies.is_empty() {
+        context.commands.count(call.number.into(), false);
+    }
+    dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context)
 }
 
 /// Handles `WATCH` and `UNWATCH`.
@@ -143,7 +155,8 @@ pub(super) fn watch(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
-    let outcome = multi_core::execute(client, requester, request, framing, context, output)
+    let routed = Routed::new(request, requester, framing, context);
+    let outcome = multi_core::execute(client, requester, routed, framing, context, output)
         .unwrap_or_else(|| dispatch::ask_control(client, requester, control, framing, context));
     match (&outcome, request) {
         (Outcome::Blocked, _) => {}
@@ -383,8 +396,7 @@ pub(super) fn change_listening(
     }
 }
 
-/// Handles `EXEC`. The core that owns all keys executes it; with keys on several cores, it is split, runs on locked engines, or goes
-/// to the transaction thread.
+/// Handles `EXEC`.
 pub(super) fn execute_transaction(
     client: &mut ClientState,
     requester: &Requester<'_>,
@@ -413,11 +425,13 @@ pub(super) fn execute_transaction(
         client.transaction = Some(transaction);
         return Outcome::Blocked;
     }
-    let name = match context.shard.cluster.is_some() {
-        _ if watches => None,
-        true if requester.identity.tracking.is_some() => None,
-        true => txn::key_here(context, batch::calls(&batch.bytes)),
-        false => txn::key_of(context, batch::calls(&batch.bytes)),
+    let request = Request::Exec { batch: &batch.bytes, is_resp3, watches };
+    let mut routed = context.shard.cluster.is_none().then(|| Routed::new(request, requester, framing, context));
+    let route = routed.as_ref().map(Routed::route);
+    let name = match &mut routed {
+        Some(routed) => routed.footprint.first_key.take().filter(|_| route == Some(Route::OneCore)),
+        None if watches || requester.identity.tracking.is_some() => None,
+        None => txn::key_here(context, batch::calls(&batch.bytes)),
     };
     let outcome = match name.as_ref().and_then(|name| Key::named(&name.name, name.database)) {
         Some(key) => {
@@ -426,12 +440,12 @@ pub(super) fn execute_transaction(
             let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&batch.bytes) };
             dispatch::execute(client, requester, &command, framing, context, output)
         }
-        None if !watches && count > 1 && split::stage(client, requester, &transaction, framing, context, output) => {
+        None if route == Some(Route::Split) && split::stage(client, requester, &transaction, framing, context, output) => {
             return Outcome::Done;
         }
         None if client.replies.is_empty() => {
-            let request = Request::Exec { batch: &batch.bytes, is_resp3, watches };
-            let Some(outcome) = multi_core::execute(client, requester, request, framing, context, output) else {
+            let outcome = routed.and_then(|routed| multi_core::execute(client, requester, routed, framing, context, output));
+            let Some(outcome) = outcome else {
                 note_executed(&transaction, requester, context);
                 // A long queue is moved: a copy would be one more than `long_request` has reserved.
                 let request = OwnedTogether::Exec { batch: transaction.into_batch(count), is_resp3, watches };

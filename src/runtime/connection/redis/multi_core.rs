@@ -1,47 +1,38 @@
 //! Executes a request on the keys of several cores, or of another core, on its client's core: with the engines of those cores locked.
 //!
 //! ```text
-//!   the cores of its keys; all, if a script builds key names --> lock them --> execute their pending batches --> run --> unlock
+//!   lock the cores of its footprint (`route`) --> execute their pending batches --> run --> unlock
 //!
 //!   a pop finds nothing --> its client is parked before the engines are unlocked
 //!   a key is locked for a moment; a batch needs its owner --> the client tries again, for `RETRY_MS`
-//!   a value is cold or long, or has an upstream; memory is short; a disk is behind;
+//!   a value is cold or long; memory is short; a disk is behind;
 //!   a read of streams finds nothing; a script is slow before its first write --> the transaction thread, which can wait
 //! ```
 //!
-//! Lives here: the cores of a request, its obstacles, and `WATCH`. Not here: the locks (`mesh::engine_locks`), the execution
+//! Lives here: the obstacles of a request, and `WATCH`. Not here: the locks (`mesh::engine_locks`), the execution
 //! (`engine::commands::redis::locked`), the transaction thread (`node::redis::txn`).
 
-use super::{blocking, txn};
+use super::blocking;
+use super::route::{self, Footprint, Request, Route, Routed, Situation, core_of};
 use crate::buffer::Buffer;
-use crate::call::batch::{self, Batch, reach};
-use crate::call::scripts::Reach;
+use crate::call::batch::{self, Batch};
 use crate::call::words::with_words;
-use crate::call::{Answer, Protocol, Registry, monitor};
-use crate::command::{Call, Reply, Wait};
-use crate::engine::{Engine, EngineSet, LockedRun, OWNERS_MAX, Origin, Ran};
+use crate::call::{Answer, Protocol, Registry};
+use crate::command::{Reply, Wait};
+use crate::engine::{Engine, EngineSet, LockedRun, Origin, Ran};
 use crate::key::{Key, KeyName};
 use crate::observe::slow::SlowCall;
-use crate::protocol::{Framing, Head};
-use crate::routing::{Reader, Routes};
+use crate::protocol::Framing;
+use crate::routing::Reader;
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::Outcome;
 use crate::runtime::context::{Context, Executor};
-use crate::runtime::mesh::{CoreSet, Locks};
+use crate::runtime::mesh::Locks;
 use crate::runtime::shared::sequencer_faults::OrderFault;
 use crate::runtime::shared::services::Services;
 use crate::runtime::shared::waiters::{Client, Waiter};
 use crate::runtime::shared::watches::{REFUSED, Seen, Watch, Watches};
 use crate::types::blocking::{Blocking, put_timeout};
-
-/// A request that may need the engines of other cores.
-#[derive(Clone, Copy)]
-pub(in crate::runtime::connection) enum Request<'a> {
-    Call { call: Call, words: &'a [u8] },
-    Exec { batch: &'a [u8], is_resp3: bool, watches: bool },
-    Watch { database: u8, words: &'a [u8], is_line: bool },
-    Unwatch,
-}
 
 /// The reason why a request was not executed. It has had no effect.
 #[derive(Clone, Copy, PartialEq)]
@@ -59,9 +50,7 @@ struct Plan<'a> {
     registry: &'static Registry,
     /// The connection's watch, if the request concerns it.
     watch: Option<Watch>,
-    cores: CoreSet,
-    /// The ids of the databases in which it may access any key.
-    open_databases: Vec<u8>,
+    footprint: Footprint,
     writes: bool,
     /// A command takes time by the size of its keys.
     reads_whole_keys: bool,
@@ -83,19 +72,18 @@ enum Effect {
 pub(in crate::runtime::connection) fn execute(
     client: &mut ClientState,
     requester: &Requester<'_>,
-    request: Request<'_>,
+    routed: Routed<'_>,
     framing: &Framing<'_>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Option<Outcome> {
-    // A monitor must get the client's own line before those of its script, and the thread notes the reads of tracking clients.
-    let is_usual = matches!(framing.head, Head::Resp(_)) && requester.identity.tracking.is_none() && !monitor::is_on();
-    if !(is_usual && client.replies.is_empty() && context.shard.cluster.is_none() && context.shard.engine.may_be_offered()) {
+    if !client.replies.is_empty() || route::general(&routed.footprint, routed.situation) != Route::Locked {
         return None;
     }
+    let request = routed.request;
     let mut ran = Ran { reply: std::mem::take(&mut context.mesh.access.reply), ..Ran::default() };
     let waiter = blocking::may_park(client).then(|| Client { core: context.shard.id, ticket: client.next_ticket(requester) });
-    let outcome = match attempt(request, requester, waiter, context, &mut ran) {
+    let outcome = match attempt(routed, requester, waiter, context, &mut ran) {
         Ok(Effect::Parked { wakes_thread }) => {
             request.calls().for_each(|(call, _)| blocking::note_parked(client, requester, call, framing, context));
             if wakes_thread {
@@ -122,7 +110,7 @@ pub(in crate::runtime::connection) fn execute(
 }
 
 fn attempt(
-    request: Request<'_>,
+    Routed { request, footprint, situation }: Routed<'_>,
     requester: &Requester<'_>,
     waiter: Option<Client>,
     context: &mut Context,
@@ -134,8 +122,8 @@ fn attempt(
     if has_watch && watches.has_ending(reader.0) {
         return Err(Obstacle::Brief);
     }
-    let mut plan = Plan::new(request, context.protocol.registry, has_watch.then(|| watches.take(reader)), waiter);
-    let done = plan.complete(context).and_then(|()| run(&mut plan, requester.descriptor, context, ran));
+    let mut plan = Plan::new(request, footprint, context.protocol.registry, has_watch.then(|| watches.take(reader)), waiter);
+    let done = plan.add_watch(situation, context).and_then(|()| run(&mut plan, requester.descriptor, context, ran));
     plan.watch.into_iter().for_each(|watch| context.mesh.shared.services.watches.put(reader, watch));
     done
 }
@@ -145,7 +133,7 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
     context.tell_changes();
     let Context { mesh, shard, commands, now, protocol, .. } = context;
     let (origin, routes, services) = (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services);
-    let (cores, may_execute) = (plan.cores, !shard.observer.is_on());
+    let (cores, may_execute) = (plan.footprint.cores, !shard.observer.is_on());
     let index_of = |name: &[u8], database: u8| cores.rank(core_of(routes, Key::named(name, database)));
     let work = |locks: &mut Locks<'_>| {
         let mut executor = Executor { counters: &mut shard.counters, commands, options: protocol, now: *now };
@@ -203,44 +191,33 @@ fn answer(
 }
 
 impl<'a> Plan<'a> {
-    fn new(request: Request<'a>, registry: &'static Registry, watch: Option<Watch>, waiter: Option<Client>) -> Self {
-        let (cores, open_databases) = Default::default();
-        Self { request, registry, watch, cores, open_databases, writes: false, reads_whole_keys: false, renames: false, waiter }
+    fn new(
+        request: Request<'a>,
+        footprint: Footprint,
+        registry: &'static Registry,
+        watch: Option<Watch>,
+        waiter: Option<Client>,
+    ) -> Self {
+        let (mut writes, mut has_whole_reads, mut renames) = (false, false, false);
+        for (call, _) in request.calls() {
+            let name = registry.spec(call.number).map_or("", |spec| spec.name);
+            writes |= call.writes;
+            has_whole_reads |= reads_whole_keys(name);
+            renames |= name.starts_with("rename");
+        }
+        Self { request, registry, watch, footprint, writes, reads_whole_keys: has_whole_reads, renames, waiter }
     }
 
-    /// Finds the cores of the request, and the needs of its commands.
-    fn complete(&mut self, context: &Context) -> Result<(), Obstacle> {
-        let (services, routes) = (&context.mesh.shared.services, &context.shard.routes);
-        for (call, words) in self.request.calls() {
-            let reach = reach::of_call(self.registry, &services.scripts, call, words).unwrap_or(Reach::Closed);
-            if reach == Reach::Node || call.is_tracked || txn::needs_thread(context, call, words) {
-                return Err(Obstacle::Lasting);
-            }
-            let name = self.registry.spec(call.number).map_or("", |spec| spec.name);
-            self.open_databases.extend((reach != Reach::Closed).then_some(call.database));
-            self.writes |= call.writes;
-            self.reads_whole_keys |= reads_whole_keys(name);
-            self.renames |= name.starts_with("rename");
+    /// Adds the keys of the connection's watch to the footprint. Fails if they change the route.
+    fn add_watch(&mut self, situation: Situation, context: &Context) -> Result<(), Obstacle> {
+        let Self { request, watch, footprint, .. } = self;
+        each_watched_key(*request, watch.as_ref(), |name, database| footprint.add_key(name, database, context));
+        if footprint.cores.is_empty() {
+            footprint.cores.insert(situation.own_core);
         }
-        let (engine, mut cores, mut keys_count) = (&context.shard.engine, CoreSet::default(), 0);
-        let mut meets_upstream = engine.has_upstreams() && self.open_databases.contains(&0);
-        self.each_key(|name, database| {
-            let key = Key::named(name, database);
-            cores.insert(core_of(routes, key));
-            meets_upstream |= key.is_some_and(|key| engine.key_has_upstream(&key));
-            keys_count += 1;
-        });
-        if !self.open_databases.is_empty() {
-            (0..routes.cores_count()).for_each(|core| cores.insert(core.into()));
-        } else if cores.is_empty() {
-            cores.insert(context.shard.id.0.into());
-        }
-        self.cores = cores;
-        let is_own = cores.members().eq([usize::from(context.shard.id.0)]);
-        let are_offered = is_own || (context.mesh.access.borrows() && services.has_event_loop());
-        let is_short = keys_count <= KEYS_MAX && cores.count() <= OWNERS_MAX;
-        let is_refused = self.watch.as_ref().is_some_and(|watch| watch.is_refused);
-        if are_offered && is_short && !(is_refused || meets_upstream) { Ok(()) } else { Err(Obstacle::Lasting) }
+        let is_refused =
+            watch.as_ref().is_some_and(|watch| watch.is_refused || route::general(footprint, situation) != Route::Locked);
+        if is_refused { Err(Obstacle::Lasting) } else { Ok(()) }
     }
 
     /// Visits the name and database id of each key that the request names, or that its connection watches.
@@ -249,24 +226,21 @@ impl<'a> Plan<'a> {
             // A command whose keys cannot be determined returns its error when it runs.
             _ = batch::each_key(self.registry, call, words, |database, name| visit(name, database));
         }
-        if let Request::Watch { database, words, is_line } = self.request {
-            return with_words(words, is_line, |words| words.iter().skip(1).for_each(|name| visit(name, database)));
-        }
-        self.watch.iter().flat_map(|watch| watch.keys.keys()).for_each(|key| visit(&key.name, key.database));
+        each_watched_key(self.request, self.watch.as_ref(), visit);
     }
 
     /// Fails if a key is locked, lies on flash, or would keep the owners waiting for long.
     fn check_keys(&self, locks: &mut Locks<'_>, index_of: &dyn Fn(&[u8], u8) -> usize) -> Result<(), Obstacle> {
         let (mut has_locks, mut has_stubs) = (false, false);
         for (_, engine) in locks.engines() {
-            if self.open_databases.iter().any(|&database| engine.has_loans_in(database)) {
+            if self.footprint.open_databases.iter().any(|&database| engine.has_loans_in(database)) {
                 return Err(Obstacle::Brief);
             }
             (has_locks, has_stubs) = (has_locks | engine.has_locked_keys(), has_stubs | engine.has_stubs());
         }
         // The thread syncs the target of a RENAME before it deletes the source, which is in another log.
-        let needs_sync = self.renames && self.cores.count() > 1 && locks.first().has_journal();
-        if needs_sync || (has_stubs && !self.open_databases.is_empty()) {
+        let needs_sync = self.renames && self.footprint.cores.count() > 1 && locks.first().has_journal();
+        if needs_sync || (has_stubs && !self.footprint.open_databases.is_empty()) {
             return Err(Obstacle::Lasting);
         }
         let (mut is_locked, mut is_cold, mut bytes) = (false, false, 0);
@@ -355,20 +329,12 @@ impl<'a> Plan<'a> {
     }
 }
 
-impl<'a> Request<'a> {
-    fn calls(self) -> impl Iterator<Item = (Call, &'a [u8])> {
-        let (single, batch) = match self {
-            Self::Call { call, words } => (Some((call, words)), &[][..]),
-            Self::Exec { batch, .. } => (None, batch),
-            Self::Watch { .. } | Self::Unwatch => (None, &[][..]),
-        };
-        single.into_iter().chain(batch::calls(batch))
+/// Visits the keys that a `WATCH` names; for any other request, those that are watched already.
+fn each_watched_key(request: Request<'_>, watch: Option<&Watch>, mut visit: impl FnMut(&[u8], u8)) {
+    if let Request::Watch { database, words, is_line } = request {
+        return with_words(words, is_line, |words| words.iter().skip(1).for_each(|name| visit(name, database)));
     }
-}
-
-/// A name that is no key fails in any engine.
-fn core_of(routes: &Routes, key: Option<Key<'_>>) -> usize {
-    key.map_or(0, |key| routes.core_of(key.hash).0.into())
+    watch.iter().flat_map(|watch| watch.keys.keys()).for_each(|key| visit(&key.name, key.database));
 }
 
 /// Whether a command on several keys takes time by their size.
@@ -381,9 +347,7 @@ fn reads_whole_keys(name: &str) -> bool {
 const OK: &[u8] = b"+OK\r\n";
 /// The time for which a request tries again, in milliseconds. On the thread it locks its keys, and others then meet those locks.
 const RETRY_MS: u64 = 8;
-/// The most keys of a request on locked engines: about a millisecond.
-const KEYS_MAX: usize = 2048;
-/// The most bytes of the keys of such a request, if a command reads them whole: about a millisecond.
+/// The most bytes of the keys of a request, if a command reads them whole: about a millisecond.
 const WHOLE_KEYS_BYTES_MAX: usize = 256 << 10;
 /// The longest buffer that is kept for the next reply, in bytes.
 const REPLY_KEPT_BYTES_MAX: usize = 64 << 10;

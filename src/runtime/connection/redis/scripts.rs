@@ -1,15 +1,13 @@
-//! Chooses where a script runs, or any other command that may access keys that it has not declared.
+//! Chooses where a script runs in a ring, or any other command that may access keys that it has not declared.
 //!
-//! | | closed: only declared keys | open: any key of its database | node commands, other databases |
-//! |---|---|---|---|
-//! | no keys | here | as with keys | the thread |
-//! | standalone | the core of its keys, if they share one | the core of its database, if that has one | the thread |
-//! | ring | its key's coordinator, if it has one key | the thread | the thread |
+//! | keys | closed: only declared keys | open: any key of its database, or the node |
+//! |---|---|---|
+//! | none | here | the thread |
+//! | one | its coordinator | the thread |
+//! | several | here, if this core has all and none involves another node; else the thread | the thread |
 //!
-//! On a standalone node, `multi_core` takes closed and open scripts in place of the thread.
-//!
-//! Lives here: this choice for one command. Not here: the choice for a transaction (`redis::txn`), the transaction thread,
-//! which the table calls "the thread" (`node::redis::txn`).
+//! Lives here: this choice for one command. Not here: the choice for a transaction (`redis::txn`) or on a standalone node
+//! (`redis::route`), the transaction thread, which the table calls "the thread" (`node::redis::txn`).
 
 use crate::buffer::Buffer;
 use crate::call::batch::reach;
@@ -29,11 +27,9 @@ use crate::runtime::context::Context;
 enum Way {
     /// The client's core, because the command has no keys.
     Here,
-    /// The usual place of a command on its first key.
-    Usual,
     /// The coordinator of its key, which may be a node that does not know the script.
     Coordinator,
-    /// In a ring: this core, if none of the keys involves another node; otherwise the transaction thread.
+    /// This core, if none of the keys involves another node; otherwise the transaction thread.
     HereIfAlone,
     Thread,
 }
@@ -49,7 +45,6 @@ pub(in crate::runtime::connection) fn execute(
     output: &mut Buffer,
 ) -> Option<Outcome> {
     match with_words(words, call.is_line, |words| choose(context, call, words)) {
-        Way::Usual => return None,
         Way::Here => return Some(dispatch::execute_at(Place::Here, client, requester, command, framing, context, output)),
         Way::Coordinator | Way::HereIfAlone if txn::key_here(context, std::iter::once((call, words))).is_some() => {
             return None;
@@ -66,7 +61,7 @@ pub(in crate::runtime::connection) fn execute(
     if context.mesh.shared.services.scripts.runs.has_busy() {
         return Some(refuse_as_busy(client, command, framing, context, output));
     }
-    Some(super::execute_on_several(client, requester, (call, words), framing, context, output))
+    Some(super::pass_to_thread(client, requester, (call, words), framing, context))
 }
 
 /// Answers `BUSY` to a request that would have to wait for a long script.
@@ -87,18 +82,11 @@ pub(in crate::runtime::connection) fn refuse_as_busy(
 #[inline]
 fn choose(context: &Context, call: Call, words: &[&[u8]]) -> Way {
     let (registry, routes) = (context.protocol.registry, &context.shard.routes);
-    let Some(spec) = registry.spec(call.number) else { return Way::Usual };
+    let Some(spec) = registry.spec(call.number) else { return Way::Thread };
     let reach = reach::of_words(registry, &context.mesh.shared.services.scripts, spec, words).unwrap_or(Reach::Closed);
-    let is_ring = context.shard.cluster.is_some();
-    if reach != Reach::Closed {
-        return if !is_ring && txn::has_one_core(context, call, reach) { Way::Usual } else { Way::Thread };
-    }
     // The transaction thread registers the watches of tracked keys.
-    if is_ring && call.is_tracked {
+    if reach != Reach::Closed || call.is_tracked {
         return Way::Thread;
-    }
-    if !is_ring && routes.cores_count() == 1 {
-        return Way::Usual;
     }
     let (mut count, mut first, mut has_one_core) = (0, None, true);
     let note_key = |at: usize| {
@@ -108,11 +96,10 @@ fn choose(context: &Context, call: Call, words: &[&[u8]]) -> Way {
     };
     // The command itself rejects a wrong number of keys.
     _ = spec.each_key(words.len(), |at| words[at], note_key);
-    match (count, is_ring) {
-        (0, _) => Way::Here,
-        (1, true) => Way::Coordinator,
-        _ if !has_one_core => Way::Thread,
-        (_, true) => Way::HereIfAlone,
-        (_, false) => Way::Usual,
+    match count {
+        0 => Way::Here,
+        1 => Way::Coordinator,
+        _ if has_one_core => Way::HereIfAlone,
+        _ => Way::Thread,
     }
 }

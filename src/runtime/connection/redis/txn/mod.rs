@@ -1,10 +1,9 @@
-//! Queues a Redis client's commands after `MULTI`, and checks whether one core owns all keys of a command or transaction.
+//! Queues a Redis client's commands after `MULTI`, and checks whether this core of a ring may execute them.
 //!
 //! ```text
-//!   MULTI  SET a 1  INCR a  EXEC      queued here --> all keys on one core, none watched: that core executes them
-//!                                                     (in a ring: if it is this core, and no key involves another node)
-//!                                                 --> one key per command, on a standalone node: see `split`
-//!                                                 --> else: locked engines (`multi_core`), or the transaction thread (`node::redis::txn`)
+//!   MULTI  SET a 1  INCR a  EXEC      queued here --> standalone: see `redis::route`
+//!                                                 --> ring: this core, if it has all keys, none is watched, and none involves
+//!                                                     another node; else the transaction thread (`node::redis::txn`)
 //! ```
 //!
 //! `split` runs a transaction on several cores without locks. `postponed` runs its commands about the connection, such as `SELECT`.
@@ -17,7 +16,7 @@ pub(super) mod split;
 use crate::call::batch::{self, Batch};
 use crate::call::scripts::Reach;
 use crate::command::{Call, Command, Value, Verb};
-use crate::key::{Key, KeyName, TOGETHER};
+use crate::key::{Key, KeyName};
 use crate::limits;
 use crate::routing::Place;
 use crate::runtime::context::Context;
@@ -128,26 +127,12 @@ impl Transaction {
 
 /// Returns one key of these commands, if one core of this node owns all their keys.
 pub fn key_of<'a>(context: &Context, calls: impl Iterator<Item = (Call, &'a [u8])>) -> Option<KeyName> {
-    let (mut first, mut is_one) = (None, true);
-    for (call, words) in calls {
-        let reach = reach_of(context, call, words);
-        is_one &= reach == Reach::Closed || has_one_core(context, call, reach);
-        let mut note_key = |database, name: &[u8]| {
-            let hash = Key::named(name, database).map_or(0, |key| key.hash);
-            let core = context.shard.routes.core_of(hash);
-            is_one &= first.get_or_insert_with(|| (core, KeyName { database, name: name.into() })).0 == core;
-        };
-        let found = batch::each_key(context.protocol.registry, call, words, &mut note_key);
-        if reach != Reach::Closed {
-            // Any key name routes to the core of the database.
-            note_key(call.database, b"-");
-        }
-        is_one &= found.is_ok() && !needs_thread(context, call, words);
-        if !is_one {
-            return None;
-        }
-    }
-    first.map(|(_, name)| name)
+    super::route::key_of(context, calls)
+}
+
+/// Whether one core owns all keys of a command.
+pub fn are_on_one_core(context: &Context, call: Call, words: &[u8]) -> bool {
+    key_of(context, std::iter::once((call, words))).is_some()
 }
 
 /// In a ring: returns one key of these commands, if this core may execute them at once, without a message to other nodes. Checks
@@ -169,18 +154,6 @@ pub fn key_here<'a>(context: &mut Context, calls: impl Iterator<Item = (Call, &'
 /// Whether no core can execute a command: it is about the node, or it may write to another database.
 pub(super) fn needs_thread(context: &Context, call: Call, words: &[u8]) -> bool {
     context.protocol.registry.is_question(call.number) || super::names_database(call, words, context)
-}
-
-/// Whether one core owns all keys of a command.
-pub fn are_on_one_core(context: &Context, call: Call, words: &[u8]) -> bool {
-    key_of(context, std::iter::once((call, words))).is_some()
-}
-
-/// Whether one core of a standalone node has everything that a command of this reach needs. Only the transaction thread tracks
-/// undeclared keys.
-#[inline]
-pub(super) fn has_one_core(context: &Context, call: Call, reach: Reach) -> bool {
-    reach != Reach::Node && !call.is_tracked && (context.shard.routes.cores_count() == 1 || call.database >= TOGETHER)
 }
 
 fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {

@@ -8,7 +8,7 @@
 //! writes. Each part then passes those limits. Otherwise the transaction takes the general way (`redis::multi_core`). So does
 //! one with a watch, a script or a multi-key command.
 //!
-//! Lives here: which transactions are split, and how. Not here: staging and executing the parts (`pipeline_order`, `sequencer`).
+//! Lives here: the admission, and the parts. Not here: the route (`redis::route`), staging and executing the parts (`pipeline_order`, `sequencer`).
 
 use std::io::Write;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +17,7 @@ use arrayvec::ArrayVec;
 
 use crate::buffer::Buffer;
 use crate::call::batch::{self, reach};
-use crate::call::{flag, monitor};
+use crate::call::flag;
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
@@ -55,7 +55,7 @@ impl Hashes {
 
 type Parts<'t> = ArrayVec<Part<'t>, COMMANDS_MAX>;
 
-/// Stages the commands of a transaction without watches. If it cannot be split, does nothing and returns false.
+/// Stages the commands of a transaction whose route is `Route::Split`. If they are not admitted, does nothing and returns false.
 pub(in crate::runtime::connection) fn stage(
     client: &mut ClientState,
     requester: &Requester<'_>,
@@ -64,7 +64,7 @@ pub(in crate::runtime::connection) fn stage(
     context: &mut Context,
     output: &mut Buffer,
 ) -> bool {
-    let is_usual = requester.identity.tracking.is_none() && !transaction.has_postponed() && !framing.head.is_muted();
+    let is_usual = !transaction.has_postponed() && !framing.head.is_muted();
     let mut parts = Parts::new();
     if !(is_usual && may_split(context)) || divide(transaction, context, &mut parts).is_none() {
         return false;
@@ -102,14 +102,13 @@ fn stage_call(
     });
 }
 
-/// Whether no core would delay a command, and no client would see the commands one by one. A blocked move would see them: a core's
-/// part stops at a key whose blocked clients are being served.
+/// Whether no core would delay a command, and no blocked move would see the commands one by one: a core's part
+/// stops at a key whose blocked clients are being served.
 fn may_split(context: &Context) -> bool {
     pipeline_order::is_kept(context)
         && context.mesh.shared.services.blocked_moves_count.load(Relaxed) == 0
         && context.shard.engine.takes_parts()
         && !context.mesh.shared.services.scripts.runs.has_busy()
-        && !monitor::is_on()
 }
 
 /// Adds a part for each command. `None` unless each command has one key, and is an admitted write or has a short reply.
@@ -138,8 +137,7 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
 fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<PlainSet<'t>> {
     let is_plain = call.database == 0 && !call.is_line && !context.mesh.shared.databases.pinned.has_prefixes();
     let request = is_plain.then(|| resp::queued_set(words, context.protocol.item_bytes_max))??;
-    let key = Key::from_client_inline(request.name);
-    (!context.shard.engine.key_has_upstream(&key)).then_some(PlainSet { request, key })
+    Some(PlainSet { request, key: Key::from_client_inline(request.name) })
 }
 
 /// Returns the hashes of a command's key, if the command may be a part of a split transaction.
@@ -148,12 +146,9 @@ fn only_key(call: Call, words: &[u8], context: &Context) -> Option<Hashes> {
     let spec = registry.spec(call.number)?;
     let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
     let found = batch::each_key(registry, call, words, |database, name| {
-        let key = Key::named(name, database).filter(|key| !context.shard.engine.key_has_upstream(key));
-        (keys_count, hash) = (keys_count + 1, key.map(|key| Hashes::of(&key)));
+        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| Hashes::of(&key)));
     });
-    hash.filter(|_| {
-        is_short && !reach::may_reach(spec) && !registry.is_question(call.number) && found.is_ok() && keys_count == 1
-    })
+    hash.filter(|_| is_short && !reach::may_reach(spec) && found.is_ok() && keys_count == 1)
 }
 
 /// Reads that count as writes because of their `STORE` option. The parts of a split transaction share no bound on their replies.
