@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   text     get, gets with any number of keys; set           binary   Get, GetK, Set and their quiet variants
-//!   meta     mg with c f k q s t v O; ms with c k q F O T MS  RESP     GET, MGET, MSET, SET without options, in database 0
+//!   meta     mg with c f k q s t v O; ms with c k q F O T MS  RESP     GET, MGET, MSET, SET without options
 //! ```
 //!
 //! A [`Request`] is much smaller than a `Step`. These parsers report no errors: they stop before any other input, and
@@ -23,7 +23,7 @@ use crate::limits::{BATCH_COMMANDS_MAX, INLINE_VALUE_BYTES_MAX, item_total_bytes
 /// A plain request on one key.
 #[derive(Clone, Copy)]
 pub(crate) struct Request<'a> {
-    /// The key as the client sent it.
+    /// The key as the client sent it, in the database of its session.
     pub name: &'a [u8],
     /// `None` for a get.
     pub set: Option<Set<'a>>,

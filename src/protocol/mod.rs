@@ -597,6 +597,12 @@ impl Session {
         self.is_resp().then(|| told(self.conversation().told()))
     }
 
+    /// The id of the database in which the client's names lie.
+    #[inline]
+    pub(crate) fn database(&self) -> u8 {
+        if let State::Resp(conversation) = &self.state { conversation.database() } else { 0 }
+    }
+
     /// Two databases were exchanged: each connection stays with the number that it has chosen. Their places.
     pub fn swap_databases(&mut self, places: (u8, u8)) {
         match &mut self.state {

@@ -144,14 +144,26 @@ impl<'a> Key<'a> {
         key
     }
 
+    /// As `named`, for a loop over many keys. A name that is too long gives a key that cannot be decoded.
+    #[inline(always)]
+    pub(crate) fn named_inline(name: &'a [u8], database: u8) -> Self {
+        if database == 0 {
+            return Self::from_client_inline(name);
+        }
+        let Self { hash, encoding, has_hash_tag, .. } = Self::encoded_in(name, database);
+        Self { bytes: name, hash, encoding, has_hash_tag }
+    }
+
     #[cold]
     fn perhaps_escaped(name: &'a [u8]) -> Self {
-        if !needs_escape(name) {
-            return Self::new(name);
-        }
+        if needs_escape(name) { Self::encoded_in(name, 0) } else { Self::new(name) }
+    }
+
+    #[inline(never)]
+    fn encoded_in(name: &'a [u8], database: u8) -> Self {
         // A name too long for any key stays one that cannot be decoded.
-        let encoding = Encoding::Database(0);
-        Self::from_text(name, encoding).unwrap_or(Self { encoding, ..Self::new(name) })
+        let encoding = Encoding::Database(database);
+        Self::from_text(name, encoding).unwrap_or_else(|| Self { encoding, ..Self::new(name) })
     }
 
     /// The key that this base64 text stands for. `None` if it is empty, longer than a key, or not the one way to write it
@@ -215,6 +227,21 @@ impl<'a> Key<'a> {
     fn hash_with_tag(&self) -> u64 {
         let mut buffer = KeyBuffer::new();
         self.decode(&mut buffer).map_or(self.hash, |key| xxh3_64_with_seed(key.bytes, ROUTING_SEED))
+    }
+
+    /// As `decode`, for a loop in which most keys are plain. A key that cannot be decoded stays as it is.
+    #[inline(always)]
+    pub(crate) fn stored<'b>(&self, buffer: &'b mut KeyBuffer) -> Key<'b>
+    where
+        'a: 'b,
+    {
+        if matches!(self.encoding, Encoding::Plain) { *self } else { self.decode(buffer).unwrap_or(*self) }
+    }
+
+    /// Whether the index finds the key's line without decoding it. It hashes the stored bytes of a key that has a hash tag.
+    #[inline(always)]
+    pub(crate) fn is_found_undecoded(&self) -> bool {
+        matches!(self.encoding, Encoding::Plain) || !self.has_hash_tag
     }
 
     /// The key that an encoded one stands for, in `buffer`; a plain one as it is. `None` never comes back for a key that `from_base64` or

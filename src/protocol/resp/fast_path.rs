@@ -1,4 +1,4 @@
-//! Parses the plain requests of RESP: `GET`, `MGET`, `MSET` and `SET` without options, sent as arrays in a session's default state.
+//! Parses the plain requests of RESP: `GET`, `MGET`, `MSET` and `SET` without options, sent as arrays, in any database.
 //!
 //! Lives here: their usual spelling. Not here: other commands (`quick`, `protocol::resp`).
 

@@ -193,10 +193,15 @@ impl Conversation {
         self.tracks
     }
 
+    #[inline]
+    pub(super) fn database(&self) -> u8 {
+        self.database
+    }
+
     /// Whether nothing is unusual about it.
     #[inline]
     fn is_plain(&self) -> bool {
-        self.quiet == Quiet::No && self.database == 0 && self.queue == Queue::No && !self.listens && self.tracks == Tracks::No
+        self.quiet == Quiet::No && self.queue == Queue::No && !self.listens && self.tracks == Tracks::No
     }
 
     #[inline]

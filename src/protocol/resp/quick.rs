@@ -39,7 +39,7 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, input:
 fn get<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
     session.last = LastCommand::row(GET);
     let (key, consumed) = short_word(input, 13)?;
-    let command = Command { key: key_of(key)?, verb: Verb::Get(Get::default()), value: Value::EMPTY };
+    let command = Command { key: key_of(key, conversation)?, verb: Verb::Get(Get::default()), value: Value::EMPTY };
     Some(Step::Command { command, framing: head(conversation, Form::Value, GET), consumed })
 }
 
@@ -49,7 +49,7 @@ fn set<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -
     session.last = LastCommand::row(SET);
     let (key, at) = short_word(input, 13)?;
     let (value, consumed) = short_word(input, at)?;
-    let command = Command { key: key_of(key)?, verb: Verb::Store(Store::default()), value: Value::Bytes(value) };
+    let command = Command { key: key_of(key, conversation)?, verb: Verb::Store(Store::default()), value: Value::Bytes(value) };
     let step = Step::Command { command, framing: head(conversation, Form::Set, SET), consumed };
     is_short(session, consumed).then_some(step)
 }
@@ -92,13 +92,14 @@ pub(crate) fn parse_call<'a>(session: &mut Session, input: &'a [u8]) -> Option<(
         writes: spec.flags & flag::WRITE != 0,
         is_resp3: matches!(session.state, State::Resp(Conversation { resp3: true, .. })),
         is_heavy: spec.flags & flag::FAST == 0,
+        database: session.database(),
         ..Call::default()
     };
     if key.len() > RESP_KEY_BYTES_MAX || !is_short(session, at) {
         return None;
     }
     let value = Value::Bytes(&input[NAME_AT..at]);
-    Some((Command { key: Key::from_client_inline(key), verb: Verb::Call(call), value }, at))
+    Some((Command { key: Key::named_inline(key, call.database), verb: Verb::Call(call), value }, at))
 }
 
 /// Whether no word of a request of so many bytes can be longer than an item may be.
@@ -108,8 +109,8 @@ fn is_short(session: &Session, bytes: usize) -> bool {
 }
 
 #[inline]
-fn key_of(name: &[u8]) -> Option<Key<'_>> {
-    (name.len() <= RESP_KEY_BYTES_MAX).then(|| Key::from_client(name))
+fn key_of(name: &[u8], conversation: Conversation) -> Option<Key<'_>> {
+    Key::named(name, conversation.database)
 }
 
 #[inline]

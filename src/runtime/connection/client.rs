@@ -192,7 +192,7 @@ impl ClientState {
         let (mut session, mut batch) = (self.session, fast_path::Batch::new());
         fast_path::parse(&mut session, fresh, 1, &mut batch);
         if let Some(request) = batch.first() {
-            return Some(Key::from_client(request.name));
+            return Key::named(request.name, session.database());
         }
         match session.step(fresh) {
             Step::Command { command, .. } => Some(command.key),

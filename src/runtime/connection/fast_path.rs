@@ -18,7 +18,7 @@ use super::prefetch::{Target, Targets};
 use super::redis::{mget, pipeline_order};
 use crate::buffer::Buffer;
 use crate::command::Reply;
-use crate::key::Key;
+use crate::key::{Key, KeyBuffer};
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::observe::{Client, ItemBefore};
 use crate::protocol::Head;
@@ -74,15 +74,15 @@ pub(super) fn run_allowed(
         if pinned.has_prefixes() {
             batch.truncate(super::pins::count_without(pinned, &batch));
         }
-        let ordered = &context.protocol.numbers.ordered;
+        let (ordered, database) = (&context.protocol.numbers.ordered, client.session.database());
         if ordered.is_on() {
-            batch.truncate(batch.iter().take_while(|request| ordered.place_of(0, request.name).is_none()).count());
+            batch.truncate(batch.iter().take_while(|request| ordered.place_of(database, request.name).is_none()).count());
         }
         // End the batch before an `MGET`, so that the next round tries it, unless that attempt has just failed.
         let next_mget = takes_snapshots.then(|| batch.iter().position(mget::begins)).flatten().filter(|&index| index > 0);
         batch.truncate(next_mget.unwrap_or(count));
         if context.shard.observer.is_on() {
-            sample(&batch, context);
+            sample(&batch, database, context);
         }
         let is_resp = batch.first().is_some_and(|request| matches!(request.framing.head, Head::Resp(_)));
         let take_batch = match (context.shard.routes.cores_count() == 1, is_resp) {
@@ -110,11 +110,11 @@ pub(super) fn run_allowed(
 
 /// Passes requests to the observer, until it has its sample.
 #[cold]
-fn sample(batch: &Batch<'_>, context: &mut Context) {
+fn sample(batch: &Batch<'_>, database: u8, context: &mut Context) {
     let observer = &mut context.shard.observer;
     for request in batch {
         if observer.is_on() {
-            let command = request.command(Key::from_client(request.name));
+            let command = request.command(Key::named_inline(request.name, database));
             observer.record(&command, Client::default(), ItemBefore::default(), &Reply::Ok, context.now);
         }
     }
@@ -134,7 +134,7 @@ fn take_batch<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
     let mut targets = Targets::default();
     let are_staged = IS_RESP && client.replies.awaited_keys_count() > 0 && pipeline_order::is_kept(context);
     // The core that executes a staged request prefetches for it.
-    targets.prepare(context, batch, !are_staged);
+    targets.prepare(context, batch, client.session.database(), !are_staged);
     for (index, request) in batch.iter().enumerate() {
         let target = if HAS_ONE_CORE { targets.get(index) } else { targets.advance(index, &context.mesh.access) };
         if output.total_bytes() >= output_end
@@ -174,6 +174,9 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
         pipeline_order::stage_plain(client, requester, place, request, key, context);
         Outcome::Done
     };
+    // A request travels with the client's key, because another node would take stored bytes for a name of database 0.
+    let mut buffer = KeyBuffer::new();
+    let stored = if IS_RESP { &key.stored(&mut buffer) } else { key };
     match place {
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
         _ if is_ordered
@@ -185,14 +188,14 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
         _ if IS_RESP && request.framing.head.part().is_some() => {}
         Place::Here => {
             let (target, stash_start) = client.replies.target(output);
-            if crate::runtime::connection::fast_execute::execute(request, key, context, target).is_ok() {
+            if crate::runtime::connection::fast_execute::execute(request, stored, context, target).is_ok() {
                 client.replies.push_written(stash_start);
                 (client.steering.1, client.input.starved_since) = (0, None);
                 context.latency.count(request.kind());
                 return Outcome::Done;
             }
         }
-        Place::Core(core) => match direct::take_plain(client, core, request, key, lookup, context, output) {
+        Place::Core(core) => match direct::take_plain(client, core, request, stored, lookup, context, output) {
             Attempt::Answered => return Outcome::Done,
             Attempt::Hop if is_ordered => return stage(client, context),
             Attempt::Hop if context.mesh.request_plain(core, client.next_ticket(requester), request, key) => {

@@ -9,7 +9,7 @@ use crate::key::KeyBuffer;
 use crate::protocol::fast_path::Request;
 use crate::protocol::{Framing, Head};
 
-/// Counts the leading requests whose keys have no pinned prefix. The fast path serves only database 0.
+/// Counts the leading requests whose keys have no pinned prefix. The fast path does not redirect keys.
 #[inline(never)]
 pub(super) fn count_without(pinned: &Pinned, batch: &[Request<'_>]) -> usize {
     batch.iter().take_while(|request| pinned.number_of(request.name).is_none()).count()

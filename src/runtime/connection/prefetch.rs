@@ -43,26 +43,26 @@ pub(super) struct Target<'a> {
 impl<'a> Targets<'a> {
     /// Hashes and routes the keys. Each key's index line loads while the next keys are hashed.
     #[inline(always)]
-    pub fn prepare(&mut self, context: &mut Context, batch: &Batch<'a>, prefetches: bool) {
+    pub fn prepare(&mut self, context: &mut Context, batch: &Batch<'a>, database: u8, prefetches: bool) {
         match context.shard.cluster.is_some() {
-            true => self.prepare_in::<true>(context, batch, prefetches),
-            false => self.prepare_in::<false>(context, batch, prefetches),
+            true => self.prepare_in::<true>(context, batch, database, prefetches),
+            false => self.prepare_in::<false>(context, batch, database, prefetches),
         }
     }
 
     #[inline(never)]
-    fn prepare_in<const IS_RING: bool>(&mut self, context: &mut Context, batch: &Batch<'a>, prefetches: bool) {
+    fn prepare_in<const IS_RING: bool>(&mut self, context: &mut Context, batch: &Batch<'a>, database: u8, prefetches: bool) {
         let (shard, access, mut prefetch) = (&mut context.shard, &context.mesh.access, Prefetch::default());
         let (prefetches_own, mut has_probes) = (prefetches && batch.len() > 1, false);
         for request in batch {
-            let key = Key::from_client_inline(request.name);
+            let key = Key::named_inline(request.name, database);
             let (place, mut probe) = (shard.route(key.hash), None);
             let first_owner = shard.cluster.as_deref_mut().filter(|_| IS_RING).map_or(FirstOwner::Me, |cluster| {
                 cluster.prefetch_key(&key);
                 FirstOwner::of(cluster, key.hash)
             });
             match place {
-                _ if first_owner != FirstOwner::Me => {}
+                _ if first_owner != FirstOwner::Me || !key.is_found_undecoded() => {}
                 Place::Here if prefetches_own => shard.engine.prefetch_line(&key, &mut prefetch),
                 Place::Core(core) if prefetches => (probe, has_probes) = (access.prefetch_line(core, &key), true),
                 _ => {}

@@ -13,6 +13,7 @@ use super::{Batch, Endpoint, Entry, Role, Use};
 use crate::buffer::Buffer;
 use crate::command::{Command, Reply};
 use crate::engine::{Engine, Gate, Prefetch};
+use crate::key::KeyBuffer;
 use crate::metrics::Counters;
 use crate::protocol::fast_path;
 use crate::routing::{ShardId, Ticket};
@@ -302,7 +303,9 @@ fn execute_on(
     counters: &mut Counters,
     output: &mut Buffer,
 ) -> Option<bool> {
-    if plain.is_some_and(|plain| fast_execute::execute_on(engine, &plain, &command.key, now, counters, output).is_ok()) {
+    if let Some(plain) = plain
+        && fast_execute::execute_on(engine, &plain, &command.key.stored(&mut KeyBuffer::new()), now, counters, output).is_ok()
+    {
         return Some(false);
     }
     let reply = engine.execute(command, now);

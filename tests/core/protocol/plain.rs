@@ -197,6 +197,7 @@ const RESP: [&[&str]; 2] = [
         "SET @ # PX 1500",
         "SETEX @ 60 #",
         "LPUSH @ a",
+        "SELECT 0",
         "INCR @",
         "MGET",
         "MSET @ #",

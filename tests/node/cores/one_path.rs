@@ -86,6 +86,28 @@ fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
     until(|| observer.stat("upstream", "0:write_saved") == (2 * KEYS_COUNT).to_string());
 }
 
+/// The index hashes a key with a hash tag by its stored bytes, which differ from the name outside database 0.
+#[test]
+fn plain_requests_find_the_keys_of_their_own_database() {
+    let server = start(&["--database", "2=together"]);
+    let (mut client, mut observer) = (connect(&server), server.connect());
+    for tag in ["", "{tag}", "{KEY}"] {
+        let names: Vec<_> = (0..40).map(|key| format!("{}k{key}", tag.replace("KEY", &key.to_string()))).collect();
+        let each = |form: &str| names.iter().map(|name| form.replace("KEY", name)).collect::<Vec<_>>().join("; ");
+        for database in 0..3 {
+            assert_eq!(client.ask(&format!("SELECT {database}; {}", each("GET KEY"))), format!("OK; {}", each("nil")));
+            assert_eq!(client.ask(&each(&format!("SET KEY {database}KEY"))), each("OK"));
+        }
+        for database in 0..3 {
+            let values = each(&format!("{database}KEY"));
+            assert_eq!(client.ask(&format!("SELECT {database}; {}", each("GET KEY"))), format!("OK; {values}"));
+            assert_eq!(client.ask(&format!("MGET {}", names.join(" "))), values.replace(';', ""));
+            assert_eq!(client.ask(&each("GETRANGE KEY 0 -1")), values);
+        }
+    }
+    assert!(total(&mut observer, "read_directly") > 0);
+}
+
 /// A script that builds names locks only the core of its database, beside those of the watched keys.
 #[test]
 fn an_open_script_after_a_watch_reaches_all_keys_of_a_database_on_one_core() {

@@ -28,7 +28,7 @@ use crate::engine::flash::{self, Fetch};
 use crate::engine::replication::Contested;
 use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
-use crate::key::{Key, KeyBuffer, NAME_REFUSED};
+use crate::key::{self, Key, KeyBuffer, NAME_REFUSED};
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
 
@@ -104,9 +104,12 @@ impl<'e> Here<'e> {
 
     /// The key of a name.
     #[inline]
-    fn key<'b>(&self, name: &'b [u8], buffer: &'b mut KeyBuffer) -> Option<Key<'b>> {
+    fn key<'b>(&self, name: &'b [u8], buffer: &'b mut KeyBuffer) -> Option<Key<'b>>
+    where
+        'e: 'b,
+    {
         match self.named(name) {
-            Some(named) => Some(Key { bytes: name, ..*named }),
+            Some(named) => Some(*named),
             None => Key::in_database(name, self.database, buffer),
         }
     }
@@ -114,15 +117,15 @@ impl<'e> Here<'e> {
     /// The key by which the command was routed, if it has this name.
     #[inline(always)]
     fn named(&self, name: &[u8]) -> Option<&'e Key<'e>> {
-        self.named.filter(|named| std::ptr::eq(named.bytes, name) || is_copy_of(named, name))
+        self.named
+            .filter(|named| (self.database == 0 && std::ptr::eq(named.bytes, name)) || is_key_of(named, name, self.database))
     }
 }
 
-/// Whether a key is that of a name in database 0. A key from another core or node does not point into the command's arguments.
+/// Whether a stored key is that of a name. Only a key of database 0 from this core's own client points into the command's arguments.
 #[inline(never)]
-fn is_copy_of(key: &Key<'_>, name: &[u8]) -> bool {
-    // A name that begins with 0 may be stored with an escape.
-    name.first() != Some(&0) && name.len() <= limits::RESP_KEY_BYTES_MAX && key.bytes == name
+fn is_key_of(key: &Key<'_>, name: &[u8], database: u8) -> bool {
+    name.len() <= limits::RESP_KEY_BYTES_MAX && key::database_of(key.bytes) == (database, name)
 }
 
 impl Engine {
@@ -234,12 +237,12 @@ impl Engine {
         events: Option<&mut Vec<Event>>,
         now: Timestamp,
     ) -> Result<Done, Fault> {
-        let (named, mut random) = (Some(key).filter(|_| call.database == 0), self.random);
+        let mut random = self.random;
         let mut runner = Runner { registry: self.registry, now, random: &mut random, events };
         let done = runner.run(
             call,
             words,
-            &mut Here { named, is_tracked: call.is_tracked, ..Here::new(self, call.database, now) },
+            &mut Here { named: Some(key), is_tracked: call.is_tracked, ..Here::new(self, call.database, now) },
             answer,
         );
         self.random = random;
@@ -311,7 +314,7 @@ impl Here<'_> {
     ) -> Result<bool, Fault> {
         let mut buffer = KeyBuffer::new();
         let (key, located) = match (self.named(name), self.shown.take()) {
-            (Some(_), Some(shown)) => (name, shown),
+            (Some(named), Some(shown)) => (named.bytes, shown),
             _ => match (self.key(name, &mut buffer), self.locate_anew(name)) {
                 (Some(key), Some(located)) => (key.bytes, located),
                 _ => return Ok(false),
