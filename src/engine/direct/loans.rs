@@ -90,7 +90,8 @@ impl Engine {
         Key::in_database(name, database, &mut KeyBuffer::new()).map_or(0, |key| self.stored_bytes(&key))
     }
 
-    fn stored_bytes(&self, key: &Key<'_>) -> usize {
+    /// The same for a stored key.
+    pub(crate) fn stored_bytes(&self, key: &Key<'_>) -> usize {
         let place = self.index.find(self.index.hash(key), |location| self.log.record(location).key() == key.bytes);
         place.map_or(0, |place| self.footprint_bytes(self.index.slot(place).location()))
     }

@@ -37,7 +37,7 @@ pub(crate) use exposed::Exposed;
 use exposed::{Rules, StripeSet};
 pub(crate) use loans::LoanStart;
 pub use mistakes::DirectMistake;
-pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, prefetch_line};
+pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, guess_value_bytes, prefetch_line};
 
 /// The writer's state of a shard that other cores read.
 pub(super) struct Direct {

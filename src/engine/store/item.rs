@@ -478,6 +478,18 @@ pub(in crate::engine) fn size_by_header(header: &[u8]) -> Result<usize, usize> {
     if word & TYPE_BIT == 0 { Ok(padded(at + bytes)) } else { Err(at + TYPE_BYTES) }
 }
 
+/// Length of the value of the record that starts with these bytes: its header, and its type if it has one. `None` if the value is not in
+/// the record, unless these bytes reach the length of its pages.
+pub(in crate::engine) fn value_bytes_by_front(bytes: &[u8]) -> Option<usize> {
+    let (word, (start, length)) = (u32_at(bytes, 12), key_place(bytes));
+    let inline_bytes = (word & VALUE_MASK) as usize;
+    if word & EXTENT_BIT == 0 {
+        return Some(inline_bytes);
+    }
+    let reference = bytes.get(start + length..)?.first_chunk::<8>().filter(|_| inline_bytes >= 8)?;
+    (u32_at(reference, 0) & STUB_BIT == 0).then(|| u32_at(reference, EXTENT_ID_BYTES) as usize)
+}
+
 /// The type of the record that starts with these bytes: its header, and its type if it has one.
 #[inline]
 pub(in crate::engine) fn kind_of(bytes: &[u8]) -> Kind {

@@ -234,6 +234,11 @@ impl Access {
         self.reader.finish(self.shards[usize::from(core.0)].get()?, lookup, key, standpoint)
     }
 
+    /// See [`direct::guess_value_bytes`].
+    pub fn guess_value_bytes(&self, core: ShardId, key: &Key<'_>) -> Option<usize> {
+        direct::guess_value_bytes(self.shards[usize::from(core.0)].get()?, key)
+    }
+
     /// Whether all their cores are quiet, and the items are unchanged after that.
     #[inline]
     pub fn end_reads(&mut self, is_quiet: impl Fn(ShardId) -> bool) -> bool {

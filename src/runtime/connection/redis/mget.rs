@@ -58,7 +58,7 @@ pub(in crate::runtime::connection) fn answer(
     output: &mut Buffer,
     is_allowed: &dyn Fn(&Request<'_>) -> bool,
 ) -> Option<usize> {
-    let count = preview::mget_count(input).filter(|&count| pipeline_order::is_read_whole(count, context))?;
+    let count = preview::mget_count(input).filter(|&count| pipeline_order::may_be_read_whole(count, context))?;
     let (before, bytes_start, bodies_start) = (client.session.mark(), output.bytes.len(), output.bodies.len());
     let (mut progress, mut first, output_end) =
         (Progress::default(), None, output.total_bytes() + pipeline_order::ANSWERS_BYTES_MAX);

@@ -18,7 +18,7 @@ use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::txn::mset_sender;
 use crate::command::{Call, Command, Control, Verb};
 use crate::engine::{Engine, Statistics, is_wide};
-use crate::key::Key;
+use crate::key::{Key, KeyBuffer};
 use crate::limits;
 use crate::protocol::resp::{self, preview};
 use crate::protocol::{Framing, Head, fast_path};
@@ -39,6 +39,8 @@ pub(crate) struct Staging {
     pub delayed_since: Option<Monotonic>,
     /// The index of the first key of the incomplete command, while `Replies::is_midway` is set.
     command_start: usize,
+    /// The bytes that the other values of an incomplete `MGET` may have, if they are counted.
+    read_bytes_left: Option<usize>,
     /// This connection's share of `Context::held_bytes`.
     held_bytes: usize,
 }
@@ -116,17 +118,47 @@ pub(in crate::runtime::connection) fn must_stage(
 
 /// Whether this key of a multi-key command begins a run of keys that is submitted as one.
 fn begins_whole(head: resp::Head, context: &Context) -> bool {
-    !head.is_of_array() || head.array_count().is_some_and(|count| is_read_whole(count, context))
+    !head.is_of_array() || head.array_count().is_some_and(|count| may_be_read_whole(count, context))
 }
 
-/// Whether an `MGET` of `count` keys is read atomically. That keeps all its values in memory at once, so a long `MGET` goes key by
-/// key. So does every `MGET` while slow readers hold much memory.
-pub(super) fn is_read_whole(count: usize, context: &Context) -> bool {
-    let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
-    let copied_bytes = ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX);
+/// Whether an `MGET` of `count` keys may be read atomically. That keeps all its values in memory at once, so a long `MGET` goes key
+/// by key. So does every `MGET` while slow readers hold much memory. See also `charge_read`.
+pub(super) fn may_be_read_whole(count: usize, context: &Context) -> bool {
     (count <= limits::REPLIES_WAITING_MAX || count <= long_read_count_max(context))
-        && count * copied_bytes <= ANSWERS_BYTES_MAX
         && context.held_bytes.get() < limits::HELD_BYTES_SOFT
+}
+
+/// Ends the atomic part of a staged `MGET` at the key with which its values exceed `ANSWERS_BYTES_MAX`. The values are looked up
+/// only if as many items of this core's mean size would.
+#[inline]
+fn charge_read(client: &mut ClientState, place: Place, key: &Key<'_>, head: &Head, context: &Context) {
+    let (Head::Resp(head), Some(staging)) = (head, client.staging.as_deref_mut()) else { return };
+    if !(client.replies.is_midway && head.is_of_array()) {
+        return;
+    }
+    if let Some(count) = head.array_count() {
+        staging.read_bytes_left = (count * mean_copied_bytes(context) > ANSWERS_BYTES_MAX).then_some(ANSWERS_BYTES_MAX);
+    }
+    if let Some(left) = staging.read_bytes_left {
+        staging.read_bytes_left = left.checked_sub(copied_bytes(place, key, context));
+        client.replies.is_midway = staging.read_bytes_left.is_some();
+    }
+}
+
+/// Estimates the bytes that a get of this key copies.
+#[cold]
+fn copied_bytes(place: Place, key: &Key<'_>, context: &Context) -> usize {
+    let mut buffer = KeyBuffer::new();
+    let bytes = match place {
+        Place::Here => Some(context.shard.engine.stored_bytes(&key.stored(&mut buffer))),
+        Place::Core(core) => context.mesh.access.guess_value_bytes(core, &key.stored(&mut buffer)),
+    };
+    bytes.map_or_else(|| mean_copied_bytes(context), |bytes| bytes.min(limits::COPIED_VALUE_BYTES_MAX))
+}
+
+fn mean_copied_bytes(context: &Context) -> usize {
+    let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
+    ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX)
 }
 
 /// The most keys whose values fit a quarter of this core's share of the memory, even if each is the longest one that is copied. The
@@ -152,6 +184,7 @@ pub(in crate::runtime::connection) fn stage(
     }
     let push = |batch: &mut Batch, core, ticket| batch.push(core, ticket, command, framing);
     stage_with(client, requester, place, &framing.head, dispatch::sent(command, framing, context), context, push);
+    charge_read(client, place, &command.key, &framing.head, context);
     Outcome::Done
 }
 
@@ -167,6 +200,7 @@ pub(in crate::runtime::connection) fn stage_plain(
 ) {
     let push = |batch: &mut Batch, core, ticket| batch.push_plain(core, ticket, request, key);
     stage_with(client, requester, place, &request.framing.head, dispatch::sent_plain(request, key, context), context, push);
+    charge_read(client, place, key, &request.framing.head, context);
 }
 
 #[inline(always)]

@@ -116,6 +116,32 @@ fn an_mget_of_a_thousand_keys_sees_one_mset() {
     }
 }
 
+/// Symptom: an `MGET` of 100 short values saw parts of two `MSET`s once other keys had long values. Cause: the length of its reply was
+/// guessed from the mean item. Cure: its own values count. Those of the second round lie in pages.
+#[test]
+#[ignore = "slow"]
+fn long_values_of_other_keys_leave_an_mget_atomic() {
+    for options in ["--cores 1 -m 256", "--cores 4 -m 256"] {
+        let server = start(options);
+        let (mut client, mut other, page) = (server.connect(), connect(&server), "x".repeat(60_000));
+        (0..300).for_each(|number| assert_eq!(other.ask(&format!("SET page{number} {page}")), "OK"));
+        for (bytes, is_atomic) in [(1, true), (9000, true), (30_000, false)] {
+            let [old, new] = ["a", "b"].map(|letter| letter.repeat(bytes));
+            assert_eq!(other.ask(&mset(100, &old)), "OK");
+            let request = array("PING") + &array(&format!("MGET{}", keys(100)));
+            let (front, rest) = request.split_at(request.len() - 3);
+            client.ask(front, "+PONG\r\n");
+            if !is_atomic {
+                // The values are too many to hold: the first one is sent before the last key has come.
+                client.ask("", format!("*100\r\n${bytes}\r\n{old}\r\n"));
+                break;
+            }
+            assert_eq!(other.ask(&mset(100, &new)), "OK");
+            client.ask(rest, format!("*100\r\n{}", format!("${bytes}\r\n{new}\r\n").repeat(100)));
+        }
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_command_beyond_what_is_staged_goes_in_parts() {
