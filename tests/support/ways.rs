@@ -11,11 +11,12 @@
 //!
 //! Lives here: bytes between nodes. Not here: when what is cut (the tests), clients, who talk to the nodes themselves.
 
-use std::io::{Read, Write};
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
@@ -40,21 +41,28 @@ struct Way {
     changed: Condvar,
 }
 
+/// Bytes in flight. An empty piece is the end of its connection.
+struct Piece {
+    bytes: Vec<u8>,
+    arrival: Instant,
+}
+
 impl Way {
     /// The most bytes that pass at once.
     fn piece_bytes(&self) -> usize {
         self.condition.lock().unwrap().bytes_per_ms.map_or(PIECE_BYTES, |rate| PIECE_BYTES.min(10 * rate))
     }
 
-    /// Waits until so many bytes may pass. False if they never will.
-    fn pass(&self, bytes: usize) -> bool {
-        let condition = self.condition.lock().unwrap();
-        let delay =
-            condition.delay + Duration::from_micros(condition.bytes_per_ms.map_or(0, |rate| 1000 * bytes / rate) as u64);
-        drop(condition);
-        if !delay.is_zero() {
-            std::thread::sleep(delay);
-        }
+    /// The time at which bytes that are read now arrive.
+    fn arrival(&self) -> Instant {
+        Instant::now() + self.condition.lock().unwrap().delay
+    }
+
+    /// Waits until a piece may pass. False if it never will.
+    fn pass(&self, piece: &Piece) -> bool {
+        let rate = self.condition.lock().unwrap().bytes_per_ms;
+        let transfer = Duration::from_micros(rate.map_or(0, |rate| 1000 * piece.bytes.len() / rate) as u64);
+        std::thread::sleep(piece.arrival.saturating_duration_since(Instant::now()) + transfer);
         let condition = self.condition.lock().unwrap();
         let condition = self.changed.wait_while(condition, |condition| condition.cut && !condition.over).unwrap();
         !condition.over
@@ -207,24 +215,35 @@ fn join(near: TcpStream, far: TcpStream, (there, back): (&Arc<Way>, &Arc<Way>), 
     }
 }
 
-/// Copies one direction. Its end, too, passes only when the way lets it.
+/// Copies one direction. Its end, too, passes only when the way lets it. Reading goes on while earlier pieces are delayed, so that
+/// their delays do not add up.
 fn copy(mut source: &TcpStream, mut target: &TcpStream, way: &Way) {
-    let mut piece = vec![0; PIECE_BYTES];
+    let (mut buffer, mut in_flight) = (vec![0; PIECE_BYTES], VecDeque::<Piece>::new());
     loop {
-        let count = source.read(&mut piece[..way.piece_bytes()]).unwrap_or(0);
-        if !way.pass(count) || count == 0 || target.write_all(&piece[..count]).is_err() {
-            return;
+        let timeout = in_flight.front().map(|piece| piece.arrival.saturating_duration_since(Instant::now()));
+        let has_ended = in_flight.back().is_some_and(|piece| piece.bytes.is_empty());
+        if has_ended || in_flight.len() == PIECES_COUNT_MAX || timeout == Some(Duration::ZERO) {
+            let piece = in_flight.pop_front().unwrap();
+            if !way.pass(&piece) || piece.bytes.is_empty() || target.write_all(&piece.bytes).is_err() {
+                return;
+            }
+            continue;
+        }
+        match source.set_read_timeout(timeout).and_then(|()| source.read(&mut buffer[..way.piece_bytes()])) {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            count => in_flight.push_back(Piece { bytes: buffer[..count.unwrap_or(0)].to_vec(), arrival: way.arrival() }),
         }
     }
 }
 
+/// Most pieces in flight in one direction of a connection.
+const PIECES_COUNT_MAX: usize = 1024;
 /// Stack of a thread that only copies.
 const STACK_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
 
     /// Two listeners, of which the second is node 1, and the ways between them.
     fn pair() -> (TcpListener, Ways) {
@@ -303,6 +322,22 @@ mod tests {
         near.write_all(b"late").unwrap();
         expect(&far, b"late");
         assert!(begun.elapsed() >= Duration::from_millis(80));
+    }
+
+    /// Symptom: a node behind a way of 150 ms was declared slow, which takes 200 ms. Cause: a piece's delay began only when the piece
+    /// before it had passed. Cure: the delay begins when the piece is sent.
+    #[test]
+    fn the_delays_of_pieces_do_not_add_up() {
+        let (one, ways) = pair();
+        let (mut near, far) = ends(&one, &ways);
+        ways.slow(0, 1, Duration::from_secs(1));
+        near.write_all(b"first").unwrap();
+        assert!(silent(&far));
+        near.write_all(b"second").unwrap();
+        assert!(silent(&far));
+        // Only a delay that has not begun yet gets longer.
+        ways.slow(0, 1, Duration::from_secs(60));
+        expect(&far, b"firstsecond");
     }
 
     #[test]
