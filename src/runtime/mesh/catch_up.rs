@@ -7,16 +7,19 @@
 //! A core that lacks a CPU, or runs a long command, leaves its sockets unread while the others go on. That matters where a client does not
 //! wait for its answer: Celery sends `SUBSCRIBE`, queues a task on another connection, and would miss the message of its end.
 //!
+//! A core that sleeps in its driver is not asked: any input would have woken it.
+//!
 //! Lives here: the question and its answer. Not here: which commands wait (`connection::redis::pubsub::publish`), and which messages
 //! of a ring (`node::redis::pubsub::inbox`).
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::{Arc, OnceLock};
 
 use crossbeam_channel::Sender;
 
 use super::signals::{Announced, CoreSet};
+use crate::runtime::os::thread_state::ThreadState;
 use crate::runtime::shared::Shared;
 
 /// One core's part in these waits.
@@ -37,6 +40,16 @@ struct Mark {
     askers: Announced,
     /// The core has handled the input that arrived before this time.
     read_until_ns: AtomicU64,
+    /// Counts the starts and ends of the core's waits in its driver, so it is odd during one.
+    waits_count: AtomicU64,
+    /// Opened when the core is first asked.
+    thread: OnceLock<Option<ThreadState>>,
+}
+
+/// Publishes when one core waits in its driver.
+pub(in crate::runtime) struct WaitSignal {
+    own: usize,
+    marks: Arc<[Mark]>,
 }
 
 struct Poll {
@@ -67,6 +80,10 @@ impl CatchUp {
             if core == self.own || mark.read_until_ns.load(Acquire) >= until_ns || !is_worth_asking(core, shared) {
                 continue;
             }
+            if self.asked_ns[core] < until_ns && mark.is_asleep() {
+                mark.read_until_ns.fetch_max(until_ns, Release);
+                continue;
+            }
             is_done = false;
             if self.asked_ns[core] < until_ns {
                 self.asked_ns[core] = until_ns;
@@ -75,6 +92,10 @@ impl CatchUp {
             }
         }
         is_done
+    }
+
+    pub fn wait_signal(&self) -> WaitSignal {
+        WaitSignal { own: self.own, marks: self.marks.clone() }
     }
 
     /// Tells a thread of the control plane when this core has handled the input that has arrived so far.
@@ -100,7 +121,8 @@ impl CatchUp {
         }
         let mark = &self.marks[self.own];
         if let Some(Poll { askers, threads, start_ns, .. }) = self.poll.take() {
-            mark.read_until_ns.store(start_ns, Release);
+            mark.thread.get_or_init(ThreadState::of_this_thread);
+            mark.read_until_ns.fetch_max(start_ns, Release);
             askers.members().filter(|&core| core != self.own).for_each(|core| to_wake.insert(core));
             threads.into_iter().for_each(|thread| _ = thread.try_send(()));
         }
@@ -112,6 +134,29 @@ impl CatchUp {
             start_ns: shared.clock.ns(),
             turns_left: 1 + shared.cores[self.own].connections.load(Relaxed) as usize / FULL_TURN_SOCKETS_MIN,
         });
+    }
+}
+
+impl Mark {
+    /// Whether the core sleeps in its driver. Being in that wait is not enough: input may have woken it, while it lacks a CPU.
+    fn is_asleep(&self) -> bool {
+        let count = self.waits_count.load(Acquire);
+        count % 2 == 1
+            && self.thread.get().and_then(Option::as_ref).is_some_and(ThreadState::is_asleep)
+            && self.waits_count.load(Acquire) == count
+    }
+}
+
+impl WaitSignal {
+    /// Runs a wait of a core that has handled all its input, and that any new input ends.
+    #[inline]
+    pub fn during<R>(&self, wait: impl FnOnce() -> R) -> R {
+        let waits_count = &self.marks[self.own].waits_count;
+        let count = waits_count.load(Relaxed);
+        waits_count.store(count + 1, Release);
+        let result = wait();
+        waits_count.store(count + 2, Release);
+        result
     }
 }
 

@@ -264,6 +264,10 @@ impl Mesh {
         self.catch_up.tell_when_done(thread);
     }
 
+    pub(super) fn wait_signal(&self) -> catch_up::WaitSignal {
+        self.catch_up.wait_signal()
+    }
+
     /// See [`CatchUp::is_asked`].
     #[inline]
     pub(super) fn must_catch_up(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Thin wrappers of the operating system. They know nothing of cores or clients.
 //!
-//! Lives here: clocks, system calls, io_uring, epoll, a core's doorbell, and text files. Not here: the event loop (`io`).
+//! Lives here: clocks, system calls, io_uring, epoll, a core's doorbell, a thread's state, and text files. Not here: the event loop (`io`).
 
 pub(crate) mod clock;
 #[cfg(feature = "planted_faults")]
@@ -14,4 +14,5 @@ pub(crate) mod flash_files;
 mod hang_guard;
 pub(crate) mod sys;
 pub(crate) mod text_file;
+pub(super) mod thread_state;
 pub(crate) mod uring;

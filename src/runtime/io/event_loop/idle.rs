@@ -58,9 +58,9 @@ impl Pump {
                 self.enter(1, Some(WAIT_DRAINING))?;
             } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
                 self.arm_tick();
-                self.enter(1, None)?;
+                self.sleep(None)?;
             } else if self.transfers.is_ticking {
-                self.enter(1, None)?;
+                self.sleep(None)?;
             } else {
                 self.park()?;
             }
@@ -74,6 +74,12 @@ impl Pump {
     #[inline]
     pub(super) fn enter(&mut self, want: u32, timeout: Option<Duration>) -> io::Result<()> {
         self.core.offering(|| self.driver.enter(want, timeout))
+    }
+
+    /// Enters the kernel like `enter`, and waits for a completion. Other cores need not ask this one about its input meanwhile.
+    #[inline]
+    fn sleep(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        self.core.offering(|| self.wait_signal.during(|| self.driver.enter(1, timeout)))
     }
 
     /// Submits this turn's sends, and then lets the kernel clear the next huge page.
@@ -106,7 +112,7 @@ impl Pump {
     /// by an RCU grace period: the first request to an idle core then took 15 ms.
     fn park(&mut self) -> io::Result<()> {
         self.core.publish_figures();
-        self.enter(1, Some(doorbell::TICK))
+        self.sleep(Some(doorbell::TICK))
     }
 
     /// Keeps one tick armed while the core waits in its driver.

@@ -50,6 +50,7 @@ use crate::routing::ShardId;
 use crate::runtime::core::Core;
 use crate::runtime::io::backlog::Backlog;
 use crate::runtime::io::listener::Listener;
+use crate::runtime::mesh::catch_up::WaitSignal;
 use crate::runtime::os::doorbell::Doorbell;
 use crate::runtime::os::uring::{Completion, Mark, Op};
 use crate::runtime::shared::backend::Backend;
@@ -138,6 +139,7 @@ pub struct Pump {
     driver: Driver,
     doorbell: Rc<Doorbell>,
     doorbell_value: Box<u64>,
+    wait_signal: WaitSignal,
     listeners: Vec<Listener>,
     sockets: Vec<Option<Socket>>,
     /// Completions of the last `enter`.
@@ -218,6 +220,7 @@ impl Pump {
         core.shared().services.backend.get_or_init(|| backend);
         let mut pump = Self {
             scheduling: Scheduling::new(core.shared(), core.id()),
+            wait_signal: core.context.mesh.wait_signal(),
             core,
             driver,
             doorbell,
