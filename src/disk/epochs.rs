@@ -1,19 +1,22 @@
 //! Epochs: points at which recovery can cut the logs of all cores together, so that a crash leaves a prefix of the node's commands.
 //!
 //! ```text
-//!   core 0:  | a 7 | b 8 | d 9 | f         recovery reads both logs up to the end of epoch 8, the last one that all have
+//!   core 0:  | a 7 | b 8 | d 9 | f         recovery reads the logs up to the end of epoch 8, the last one that is complete
 //!   core 1:  |   7 | c 8 | e               0 in place of an epoch ends the series: all records of that log count then
+//!   core 2:  |   7 |                       a log without changes may skip an epoch
 //!
-//!   record:  | epoch 8 | the oldest file that the log needs if it ends here 8 |
+//!   record:  | epoch 8 | the oldest file that the log needs if it ends here 8 | the sum of each log's last epoch 8 |
 //! ```
 //!
-//! Rule 1: within a *series* of consecutive epochs, a write is durable only when its epoch is durable in all logs.
+//! Rule 1: within a *series* of consecutive epochs, a write is durable only when its epoch is durable in all logs that have it.
 //! Rule 2: that also holds for the records that cleaning has moved, and their old file counts until then.
-//! Rule 3: if the logs have no epoch in common, each counts to its end. So a log may leave the series whenever it must.
+//! Rule 3: an epoch is *complete* if the logs' last epochs up to it have its sum: 8 + 8 + 7 above. A lost end makes the sum too low.
+//! Rule 4: if no epoch is complete, each log counts to its end. So a log may leave the series whenever it must.
 //!
 //! Lives here: one log's series, and the search for the common epoch. Not here: when an epoch ends (`runtime::core::disk::epochs`).
 //! After Silo's epochs (Tu et al., SOSP 2013).
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use super::ask::Source;
@@ -30,7 +33,7 @@ pub(super) struct Series {
     /// Recovery never cuts the log before this point.
     confirmed: Point,
     pending: VecDeque<Ended>,
-    /// The last epoch that is durable in this log; 0 for none.
+    /// This log has no epoch up to this one that is not durable.
     durable: u64,
     /// The time of the first change that belongs to no ended epoch.
     changed_since: Option<Monotonic>,
@@ -54,6 +57,14 @@ struct Ended {
     serial: u64,
     point: Point,
     at: Monotonic,
+}
+
+/// The end of an epoch, as all logs write it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Epoch {
+    pub number: u64,
+    /// The sum over all logs of the last epoch that each has not skipped.
+    pub sum: u64,
 }
 
 /// When a log wants its epoch to end.
@@ -81,11 +92,22 @@ impl Series {
         (self.changed_since, self.is_awaited) = (None, false);
     }
 
-    /// Returns the last epoch that is durable in this log, given that the mark `serial` is durable.
+    /// Returns the epoch up to which this log is durable, given that the mark `serial` is. That may be an epoch that it has skipped.
     pub fn durable(&mut self, serial: u64) -> u64 {
-        let durable = self.pending.iter().take_while(|ended| ended.serial <= serial).last();
-        self.durable = durable.map_or(self.durable, |ended| ended.epoch);
+        self.durable = match self.pending.iter().find(|ended| ended.serial > serial) {
+            Some(unsynced) => unsynced.epoch - 1,
+            None => self.pending.back().map_or(self.durable, |ended| ended.epoch),
+        };
         self.durable
+    }
+
+    /// Whether the log may skip the next epoch, if it gets no record until then.
+    pub fn is_unchanged(&self, point: Point) -> bool {
+        !self.is_awaited && point == self.last_point()
+    }
+
+    fn last_point(&self) -> Point {
+        self.pending.back().map_or(self.confirmed, |ended| ended.point)
     }
 
     /// Records that all logs are durable up to this epoch.
@@ -104,7 +126,7 @@ impl Series {
         if self.end.is_some() || (syncing == Syncing::Always && !self.pending.is_empty()) {
             return Wish::Never;
         }
-        let last = self.pending.back().map_or(self.confirmed, |ended| ended.point);
+        let last = self.last_point();
         if point != last {
             self.changed_since.get_or_insert(now);
         }
@@ -132,9 +154,25 @@ impl Series {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochEnd {
     pub epoch: u64,
+    /// See [`Epoch::sum`]. Before format 5 there is none, and no log skips an epoch.
+    pub sum: Option<u64>,
     pub end: End,
     /// The sequence of the log's last file.
     pub last_file: u64,
+}
+
+/// The fields of an epoch's record.
+#[derive(Clone, Copy)]
+struct Written {
+    epoch: u64,
+    oldest: u64,
+    sum: Option<u64>,
+}
+
+impl Written {
+    fn decode(mut fields: Fields<'_>) -> Option<Self> {
+        Some(Self { epoch: fields.u64()?, oldest: fields.u64()?, sum: fields.u64() })
+    }
 }
 
 /// Reads the last epochs of a log's open series, newest first. It omits epochs that are from an earlier process, lie before
@@ -150,13 +188,14 @@ pub(super) fn read(layout: &Layout, torn_frame: u64, known: End, source: &mut dy
             let Some(found) = scanner.read(file, source)? else { return Ok(epochs) };
             let mut records = Fields(&scanner.window()[found.records]);
             let marks = std::iter::from_fn(|| records.record()).filter(|(kind, _)| *kind == EPOCH);
-            let last = marks.last().and_then(|(_, mut fields)| fields.u64().zip(fields.u64()));
-            if last.is_some_and(|(epoch, _)| epoch == 0) || found.header.number != next {
+            let last = marks.last().and_then(|(_, fields)| Written::decode(fields));
+            if last.is_some_and(|mark| mark.epoch == 0) || found.header.number != next {
                 (of_file, is_open) = (Vec::new(), false);
             }
             next = found.header.number + 1;
-            let last = last.filter(|&(epoch, oldest)| epoch > 0 && oldest >= first_file && (known.0..=end).contains(&next));
-            of_file.extend(last.map(|(epoch, _)| EpochEnd { epoch, end: End(next), last_file: layout.last_file() }));
+            let last = last.filter(|mark| mark.epoch > 0 && mark.oldest >= first_file && (known.0..=end).contains(&next));
+            let last_file = layout.last_file();
+            of_file.extend(last.map(|Written { epoch, sum, .. }| EpochEnd { epoch, sum, end: End(next), last_file }));
         }
         epochs.extend(of_file.into_iter().rev());
         (end, read_bytes) = (end.min(file.head.first_frame), read_bytes + scanner.offset());
@@ -167,10 +206,17 @@ pub(super) fn read(layout: &Layout, torn_frame: u64, known: End, source: &mut dy
     Ok(epochs)
 }
 
-/// Finds the cut of each log at the newest epoch that all logs have; `None` if they have none in common.
+/// Finds the cut of each log at the newest complete epoch; `None` if there is none. Each log's epochs are given newest first.
 pub(crate) fn common_ends(logs: &[Vec<EpochEnd>]) -> Option<Vec<EpochEnd>> {
-    let end_in = |log: &[EpochEnd], epoch| log.iter().find(|ended| ended.epoch == epoch).copied();
-    logs.first()?.iter().find_map(|ended| logs.iter().map(|log| end_in(log, ended.epoch)).collect())
+    let mut candidates: Vec<&EpochEnd> = logs.iter().flatten().collect();
+    candidates.sort_unstable_by_key(|ended| Reverse(ended.epoch));
+    candidates.dedup_by_key(|ended| ended.epoch);
+    candidates.into_iter().find_map(|&EpochEnd { epoch, sum, .. }| {
+        let last_in = |log: &Vec<EpochEnd>| log.get(log.partition_point(|ended| ended.epoch > epoch)).copied();
+        let ends: Vec<EpochEnd> = logs.iter().map(last_in).collect::<Option<_>>()?;
+        let found_sum = ends.iter().map(|ended| ended.epoch).fold(0, u64::wrapping_add);
+        (found_sum == sum.unwrap_or(epoch.wrapping_mul(logs.len() as u64))).then_some(ends)
+    })
 }
 
 /// The longest time for which a write may wait for the end of its epoch, in milliseconds.
@@ -180,3 +226,44 @@ const UNENDED_MS_MAX: u64 = 250;
 const SEARCH_BYTES_MAX: u64 = 128 << 20;
 /// After this many epochs, the search reads no earlier file. Two seconds have 200 epochs.
 const SEARCH_EPOCHS_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::Random;
+
+    fn ended(epoch: u64, sum: Option<u64>) -> EpochEnd {
+        EpochEnd { epoch, sum, end: End(epoch), last_file: 1 }
+    }
+
+    fn cut(logs: &[Vec<EpochEnd>]) -> Option<Vec<u64>> {
+        common_ends(logs).map(|ends| ends.iter().map(|ended| ended.epoch).collect())
+    }
+
+    #[test]
+    fn logs_are_cut_just_before_the_first_epoch_that_one_of_them_has_lost() {
+        for seed in 0..2000 {
+            let (mut random, mut logs) = (Random(seed), vec![Vec::new(); 4]);
+            let mut history = vec![[0; 4]];
+            for epoch in 1..=12 {
+                let (mut last, asker) = (history[history.len() - 1], random.below(4) as usize);
+                let joining: Vec<usize> = (0..4).filter(|&log| epoch == 1 || log == asker || random.one_in(3)).collect();
+                joining.iter().for_each(|&log| last[log] = epoch);
+                joining.iter().for_each(|&log| logs[log].insert(0, ended(epoch, Some(last.iter().sum()))));
+                history.push(last);
+            }
+            let lose = |log: &mut Vec<EpochEnd>| {
+                log.drain(..log.len().min(random.below(3) as usize)).next_back().map(|lost| lost.epoch)
+            };
+            let complete = logs.iter_mut().filter_map(lose).min().unwrap_or(13) as usize - 1;
+            assert_eq!(cut(&logs), (complete > 0).then(|| history[complete].to_vec()), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn an_epoch_of_format_4_must_be_in_all_logs() {
+        let log = |epochs: &[u64]| epochs.iter().map(|&epoch| ended(epoch, None)).collect::<Vec<_>>();
+        assert_eq!(cut(&[log(&[9, 8, 7]), log(&[8, 7])]), Some(vec![8, 8]));
+        assert_eq!(cut(&[log(&[9, 8]), log(&[7])]), None);
+    }
+}

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::ask::Blocks;
+use super::epochs::Epoch;
 use super::frame::HEADER_BYTES;
 use super::record::{self, EPOCH, FIELDS_BYTES_MAX, LONG, OPENING_BYTES, PIECE, Record};
 use crate::arena::Body;
@@ -106,13 +107,14 @@ impl Framer {
     }
 
     /// Adds the end of an epoch, with the sequence of the oldest file that the log needs at this point.
-    pub fn append_epoch(&mut self, epoch: u64, oldest: u64) {
+    pub fn append_epoch(&mut self, epoch: Epoch, oldest: u64) {
         if !self.fits(0) {
             self.make_room(0);
         }
         let start = self.open.len();
-        record::open(EPOCH, epoch, &mut self.open);
+        record::open(EPOCH, epoch.number, &mut self.open);
         self.open.put(&oldest.to_le_bytes());
+        self.open.put(&epoch.sum.to_le_bytes());
         record::close(start, &mut self.open);
     }
 

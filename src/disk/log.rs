@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use super::ask::{Action, Ask, Lane, Request};
 use super::cleaning::{Frontier, Pace, Stage, Sweep};
-use super::epochs::{Point, Series, Wish};
+use super::epochs::{Epoch, Point, Series, Wish};
 use super::errors::{Fault, Trouble};
 use super::file::File;
 use super::framer::{Framer, Mark, Position};
@@ -537,13 +537,13 @@ impl Log {
 
     /// Ends an epoch after the last turn, in a frame of its own, and begins a series if there is none. Does nothing while the end
     /// of the last series is not durable.
-    pub(crate) fn end_epoch(&mut self, epoch: u64, syncs: bool, now: Monotonic) {
+    pub(crate) fn end_epoch(&mut self, epoch: Epoch, syncs: bool, now: Monotonic) {
         if self.series.as_ref().is_some_and(|series| series.end.is_some()) {
             return;
         }
         let point = self.point();
         self.append_epoch(epoch, now);
-        self.series.get_or_insert_with(|| Series::new(point)).push(epoch, self.mark.serial, point, now);
+        self.series.get_or_insert_with(|| Series::new(point)).push(epoch.number, self.mark.serial, point, now);
         if syncs {
             self.sync_own();
         }
@@ -561,7 +561,7 @@ impl Log {
         self.tail.durable().position >= position
     }
 
-    /// The last epoch that is durable in this log; 0 for none.
+    /// The epoch up to which this log is durable; 0 without a series.
     pub(crate) fn durable_epoch(&mut self) -> u64 {
         let serial = self.tail.durable().serial;
         self.series.as_mut().map_or(0, |series| series.durable(serial))
@@ -573,7 +573,7 @@ impl Log {
         let Some(series) = self.series.as_mut().filter(|series| series.end.is_none()) else { return };
         confirmed.into_iter().for_each(|epoch| series.confirm(epoch));
         if (confirmed.is_none() || series.is_overdue(now)) && self.broken.is_none() {
-            self.append_epoch(0, now);
+            self.append_epoch(Epoch::default(), now);
             self.series.iter_mut().for_each(|series| series.end = Some(self.mark.serial));
             self.sync_own();
         }
@@ -583,6 +583,11 @@ impl Log {
     pub(crate) fn epoch_wish(&mut self, now: Monotonic) -> Option<Wish> {
         let (point, syncing) = (self.point(), self.options.syncing);
         self.series.as_mut().map(|series| series.wish(point, syncing, now))
+    }
+
+    /// Whether the log is in a series, and has not changed since its last epoch.
+    pub(crate) fn may_skip_epoch(&self) -> bool {
+        self.open_series().is_some_and(|series| series.is_unchanged(self.point()))
     }
 
     /// Whether the series needs further turns, even if no I/O request is due.
@@ -604,7 +609,7 @@ impl Log {
         Point { position: self.mark.position, oldest: self.held.unwrap_or(self.swept) }
     }
 
-    fn append_epoch(&mut self, epoch: u64, now: Monotonic) {
+    fn append_epoch(&mut self, epoch: Epoch, now: Monotonic) {
         debug_assert_eq!(self.turn_bytes, 0);
         self.framer.append_epoch(epoch, self.point().oldest);
         self.pace.earn(self.options.block_bytes as u64, &self.options);

@@ -43,7 +43,7 @@ mod tail;
 
 pub use self::log::{Log, LogStatus};
 pub use ask::{Action, Ask, Blocks, Source};
-pub(crate) use epochs::{EpochEnd, Wish, common_ends};
+pub(crate) use epochs::{Epoch, EpochEnd, Wish, common_ends};
 pub use errors::{Fault, ReadError, Trouble};
 pub use file::{FORMAT, FileName, Origin};
 pub use framer::Position;

@@ -9,6 +9,9 @@
 //! patches only once this log has it whole. So there are no patches during a pass that begins or rewrites the log, and none in an
 //! ordered database, whose followers may run older releases.
 //!
+//! A replay drops a copy whose expiry has passed, unless a note before it says that it is *renewable*. Only then may a patch move
+//! the expiry. So the first new expiry of a string logs it whole, behind that note, and its expiry is logged too.
+//!
 //! Lives here: the chains, and logging and replaying patches. Not here: the bytes of a patch (`replication::deltas::patches`).
 
 use std::collections::HashMap;
@@ -41,6 +44,8 @@ struct Chain {
     copy: Version,
     /// The version after the last patch.
     version: Version,
+    /// The last copy in the log is renewable.
+    is_renewable: bool,
 }
 
 impl Chains {
@@ -50,17 +55,39 @@ impl Chains {
         self.by_key.get(key).filter(|chain| chain.version == version).map(|chain| chain.copy)
     }
 
-    /// Ends the chain of a key that is logged whole or removed. Returns whether it had a chain.
+    /// Whether a key of this version builds on a renewable copy.
+    #[inline]
+    pub(super) fn is_renewable(&self, key: &[u8], version: Version) -> bool {
+        self.by_key.get(key).is_some_and(|chain| chain.version == version && chain.is_renewable)
+    }
+
+    /// Forbids patches until `is_on` is set again. The pass that follows writes no renewable copies.
+    pub(super) fn turn_off(&mut self) {
+        self.is_on = false;
+        self.by_key.values_mut().for_each(|chain| chain.is_renewable = false);
+    }
+
+    /// Ends the chain of a key that is logged whole or removed. Returns whether that chain had patches.
     #[inline]
     pub(super) fn end(&mut self, key: &[u8]) -> bool {
-        let had_chain = !self.by_key.is_empty() && self.by_key.remove(key).is_some();
-        self.bytes -= if had_chain { footprint(key) } else { 0 };
-        had_chain
+        let chain = if self.by_key.is_empty() { None } else { self.by_key.remove(key) };
+        self.bytes -= if chain.is_some() { footprint(key) } else { 0 };
+        chain.is_some_and(|chain| chain.copy != chain.version)
+    }
+
+    /// Begins a chain with a copy of this version, in place of any other.
+    pub(super) fn begin(&mut self, key: &[u8], copy: Version, is_renewable: bool) {
+        self.insert(key, Chain { copy, version: copy, is_renewable });
     }
 
     /// Adds a patch to a chain, or begins one. Returns the version of its copy.
     fn extend(&mut self, key: &[u8], base: Version, version: Version) -> Version {
-        let chain = Chain { copy: self.copy_of(key, base).unwrap_or(base), version };
+        let copy = self.copy_of(key, base).unwrap_or(base);
+        self.insert(key, Chain { copy, version, is_renewable: self.is_renewable(key, base) });
+        copy
+    }
+
+    fn insert(&mut self, key: &[u8], chain: Chain) {
         match self.by_key.get_mut(key) {
             Some(old) => *old = chain,
             None => {
@@ -68,13 +95,12 @@ impl Chains {
                 self.bytes += footprint(key);
             }
         }
-        chain.copy
     }
 }
 
 impl Engine {
     /// Journals the announced patches of the string that gets `version`. False if there are none, or if the
-    /// whole string must be logged.
+    /// string may have no chain.
     #[cold]
     pub(super) fn enter_patches(&mut self, location: Location, hash: u64, version: Version) -> bool {
         if !self.journal.chains.is_on {
@@ -83,7 +109,10 @@ impl Engine {
         let Some(announced) = self.deltas.announced.take() else { return false };
         let key = self.log.record(location).key().to_vec();
         let is_entered = announced.hash == hash && announced.base < version && self.has_room_for_chain(&key);
-        if is_entered {
+        if is_entered && announced.moves_expiry && !self.journal.chains.is_renewable(&key, announced.base) {
+            self.journal.enter_key(&key, hash, version, self.logged_bytes(self.log.record(location)));
+            self.journal.chains.begin(&key, version, true);
+        } else if is_entered {
             let copy = self.journal.chains.extend(&key, announced.base, version);
             self.journal.enter(What::Patches { copy, base: announced.base }, (&key, hash), version, &announced.patches);
         }
@@ -91,13 +120,19 @@ impl Engine {
         is_entered
     }
 
-    /// Replays a string's patches, for `restore_changes`. The string keeps the flags and expiry of its copy.
+    /// Records that a renewable copy was restored, so that its expiry is logged.
+    pub(crate) fn restore_renewable(&mut self, key: &[u8], version: Version) {
+        self.has_room_for_chain(key);
+        self.journal.chains.begin(key, version, false);
+    }
+
+    /// Replays a string's patches, for `restore_changes`. The string keeps the flags of its copy.
     pub(super) fn restore_patches(&mut self, replica: &Replica<'_>, base: Version) -> bool {
         let (key, patches, now) = (replica.key.bytes, replica.value.to_vec(), self.now);
         let string = Base { key, hash: self.index.hash(&replica.key), version: base };
         let apply = |engine: &mut Self| {
             engine.recall(&replica.key, base)?;
-            engine.apply_patches(string, &patches, replica.version, now)
+            engine.apply_patches(string, &patches, replica, now)
         };
         let is_precious = self.is_precious(&replica.key);
         match apply(self)

@@ -11,6 +11,7 @@ use super::chains::Chains;
 use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Typing, Value};
 use crate::engine::store::index::Slot;
+use crate::engine::store::item::Record;
 use crate::engine::store::segment::Location;
 use crate::engine::{Engine, FenceId};
 use crate::key::{Encoding, Key};
@@ -87,6 +88,10 @@ impl Entries {
     #[inline]
     pub(super) fn ends_with(&self, hash: u64) -> bool {
         self.list.last().is_some_and(|last| last.hash == hash)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_empty()
     }
 
     pub(super) fn names(&self, hash: u64) -> bool {
@@ -169,11 +174,12 @@ impl Engine {
         }
     }
 
-    /// Reports that a record has expired. A replay keeps a structure past its expiry, which a later change may move, until an
-    /// entry says that it is gone.
+    /// Reports that a record has expired. A replay keeps a structure or a chain past its expiry, which a later change may move,
+    /// until an entry says that it is gone.
     pub(in crate::engine) fn note_expiry(&mut self, location: Location, hash: u64) {
         self.tell_readers(location);
-        if self.journal.is_on && self.log.is_large(location) {
+        let has_chain = |record: Record<'_>| self.journal.chains.copy_of(record.key(), record.version()).is_some();
+        if self.journal.is_on && (self.log.is_large(location) || has_chain(self.log.record(location))) {
             // The entry has the record's version, for the tombstone that may replace it.
             let (record, shown) = (self.log.record(location), self.journal.shown);
             self.journal.enter_key(record.key(), hash, record.version(), 0);
@@ -250,13 +256,23 @@ impl Engine {
                 return;
             }
             // It was patched in the same turn, and memory no longer has the copy that the patches build on.
-            self.journal.chains.end(key);
+            let is_renewable = self.journal.chains.is_renewable(key, record.version());
+            self.journal.chains.begin(key, record.version(), is_renewable);
         }
         match record.is_extended().then(|| self.log.copy_name(slot.location())).flatten() {
-            None => self.save_record(record, unhashed(key), 0, put),
+            None => self.log_record(record, unhashed(key), 0, put),
             Some(Version::NONE) => self.log_structure(slot.location(), put),
             Some(_) => {}
         }
+    }
+
+    /// Writes an item that has no structure to the log.
+    #[inline(always)]
+    pub(super) fn log_record(&self, record: Record<'_>, key: Key<'_>, uses: u8, mut put: impl FnMut(Noted<'_>)) {
+        if self.journal.chains.is_renewable(key.bytes, record.version()) {
+            put(Noted::Renewable(record.version()));
+        }
+        self.save_record(record, key, uses, put);
     }
 
     /// Builds the record of one step of a structure. A turn is atomic, so each step may carry the expiry that the structure

@@ -112,6 +112,8 @@ pub(crate) enum Noted<'e> {
     Item(Replica<'e>, u8),
     /// The same for an item on flash. The value is its encoded stub.
     Stub(Replica<'e>, u8),
+    /// The string of this version follows, and later patches may move its expiry.
+    Renewable(Version),
     /// The parts of a structure follow. `copy` names this copy of it.
     Begin {
         key: &'e [u8],
@@ -218,6 +220,11 @@ impl Engine {
         self.journal.position
     }
 
+    /// Whether some changes have not gone to the log yet.
+    pub(crate) fn has_unlogged_changes(&self) -> bool {
+        !self.journal.entries.is_empty()
+    }
+
     /// All changes up to this position are synced, or no log is kept any more.
     #[inline]
     pub fn durable_position(&self) -> u64 {
@@ -315,7 +322,7 @@ impl Engine {
 
     /// Allows or forbids logging long strings by their patches. The end of a pass over all items allows it again.
     pub(crate) fn allow_patches(&mut self, allows: bool) {
-        self.journal.chains.is_on = allows;
+        if allows { self.journal.chains.is_on = true } else { self.journal.chains.turn_off() }
     }
 
     pub(crate) fn hold_answers(&mut self, holds: bool) {

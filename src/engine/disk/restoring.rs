@@ -234,12 +234,15 @@ impl Engine {
         is_taken
     }
 
-    /// Expires a structure that the replay has kept past its expiry.
-    pub(crate) fn end_structure(&mut self, key: &Key<'_>, version: Version) {
-        if let Some(found) = self.structure_at(key, version) {
-            let now = self.now.seconds();
+    /// Expires an item that the replay has kept past its expiry. The log gets an entry, or each later replay would keep it too.
+    pub(crate) fn end_prolonged(&mut self, key: &Key<'_>, version: Version) {
+        let (hash, now) = (self.index.hash(key), self.now.seconds());
+        if let Some(found) =
+            self.find(hash, key.bytes, now).filter(|found| self.log.record(found.location).version() == version)
+        {
             self.set_expiry(found, Expiry(now.0), now);
-            self.find(self.index.hash(key), key.bytes, now);
+            self.find(hash, key.bytes, now);
+            self.journal.enter_loss(key.bytes, hash);
         }
     }
 

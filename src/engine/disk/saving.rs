@@ -23,7 +23,7 @@ use crate::version::Version;
 
 impl Engine {
     /// Writes the item of an old record again if it still has that version and form, or if its patches build on that version.
-    pub(crate) fn save_again(&self, old: &Replica<'_>, form: Form<'_>, copier: &mut Copier, put: impl FnOnce(Noted<'_>)) {
+    pub(crate) fn save_again(&self, old: &Replica<'_>, form: Form<'_>, copier: &mut Copier, put: impl FnMut(Noted<'_>)) {
         let (key, version) = (&old.key, old.version);
         let Some(slot) = self.slot_of(key.bytes, self.index.hash(key)) else { return };
         let record = self.log.record(slot.location());
@@ -33,7 +33,7 @@ impl Engine {
             return;
         }
         match self.log.copy_name(slot.location()) {
-            None => self.save_record(record, *key, self.uses_of(slot), put),
+            None => self.log_record(record, *key, self.uses_of(slot), put),
             Some(Version::NONE) => copier.push(key.bytes),
             Some(_) => {}
         }

@@ -199,6 +199,22 @@ impl Access {
         unsafe { engines.of(*id).during(engine, || engines.turnstile(*id).answer_around(lock_and_work)) }
     }
 
+    /// Runs `work` while nobody can use the engines of those of these cores that are offered and `is_meant`. Passes it their set.
+    pub fn holding<R>(
+        &self,
+        cores: impl Iterator<Item = usize>,
+        is_meant: impl Fn(usize, &Engine) -> bool,
+        work: impl FnOnce(CoreSet) -> R,
+    ) -> R {
+        let mut held = CoreSet::default();
+        let hold = |core: usize| {
+            let visit = self.engines.begin(ShardId(core as u16))?;
+            (!visit.peek().is_frozen() && is_meant(core, visit.peek())).then(|| held.insert(core)).map(|()| visit)
+        };
+        let _visits: Vec<Visit<'_>> = cores.filter_map(hold).collect();
+        work(held)
+    }
+
     /// See [`Reader::get`].
     #[inline(always)]
     pub fn read(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {

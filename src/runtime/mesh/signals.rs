@@ -32,6 +32,11 @@ impl CoreSet {
     }
 
     #[inline]
+    pub fn contains(&self, core: usize) -> bool {
+        self.0[core / 64] & 1 << (core % 64) != 0
+    }
+
+    #[inline]
     pub fn count(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }

@@ -22,7 +22,9 @@ use std::collections::{HashSet, VecDeque};
 use std::fmt;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard};
 
 mod batch;
 mod execute;
@@ -35,6 +37,7 @@ pub(crate) use self::global::GlobalLock;
 use self::stalled::Stalled;
 use super::core::Core;
 use super::core::disk::epochs::Epochs;
+use super::mesh::CoreSet;
 use super::shared::CoreState;
 use crate::buffer::Buffer;
 use crate::engine::Engine;
@@ -48,8 +51,10 @@ pub(crate) struct Sequencer {
     signals: Box<[Signals]>,
     /// Per core. Locked a few times in a turn that has batches, and only to move pointers.
     queues: Mutex<Box<[Queues]>>,
-    /// Read from the check of a submission until it is in the queues.
-    claims: RwLock<Claims>,
+    /// Read from the check of a submission until it is in the queues. Each reader locks only its own shard.
+    claims: ShardedLock<Claims>,
+    /// Tasks that are submitted when the claims end. Locked after `claims`.
+    deferred_tasks: Mutex<Vec<Batch>>,
     /// Tasks that are submitted and have not run.
     tasks_count: AtomicU32,
     epochs: Epochs,
@@ -60,8 +65,6 @@ pub(crate) struct Sequencer {
 struct Claims {
     /// Their routing hashes.
     hashes: HashSet<u64, ahash::RandomState>,
-    /// Tasks that are submitted when the claims end.
-    tasks: Vec<Batch>,
 }
 
 /// The facts about one core that others read without a lock.
@@ -123,7 +126,8 @@ impl Sequencer {
         Self {
             signals: (0..cores_count).map(|_| Signals::default()).collect(),
             queues: Mutex::new((0..cores_count).map(|_| Queues::default()).collect()),
-            claims: RwLock::default(),
+            claims: ShardedLock::default(),
+            deferred_tasks: Mutex::default(),
             tasks_count: AtomicU32::new(0),
             epochs: Epochs::new(cores_count),
         }
@@ -145,14 +149,40 @@ impl Sequencer {
         let mut claims = self.claims.write().unwrap_or_else(PoisonError::into_inner);
         claims.hashes.clear();
         claims.hashes.shrink_to(CLAIMS_KEPT_MAX);
-        self.submit_tasks(&mut claims, cores);
+        let tasks = std::mem::take(&mut *lock(&self.deferred_tasks));
+        if !tasks.is_empty() {
+            self.tasks_count.fetch_add(tasks.len() as u32, Release);
+            self.submit(tasks.into_iter());
+            cores.iter().for_each(CoreState::ring_doorbell);
+        }
     }
 
     /// Has each core run a task at the same point of the order: every command of a Redis client lies before it on all cores, or behind it.
     pub fn run_everywhere(&self, cores: &[CoreState], task: impl FnOnce(&mut Core) + Clone + Send + Sync + 'static) {
-        let mut claims = self.claims.write().unwrap_or_else(PoisonError::into_inner);
-        claims.tasks.extend((0..cores.len() as u16).map(|core| Batch::of_task(ShardId(core), Box::new(task.clone()))));
-        self.submit_tasks(&mut claims, cores);
+        self.submit_task(CoreSet::default(), |_| task);
+        cores.iter().for_each(CoreState::ring_doorbell);
+    }
+
+    /// Submits a task like `run_everywhere`, but not to the `held` cores that have no batch or claim. The caller holds their
+    /// engines. `task_for` gets the other cores, which the caller must wake.
+    fn submit_task<T>(&self, held: CoreSet, task_for: impl FnOnce(CoreSet) -> T) -> CoreSet
+    where
+        T: FnOnce(&mut Core) + Clone + Send + Sync + 'static,
+    {
+        let claims = self.claims();
+        let (mut queues, mut targets) = (lock(&self.queues), CoreSet::default());
+        let is_skipped =
+            |core: usize| held.contains(core) && claims.hashes.is_empty() && !self.is_pending(ShardId(core as u16));
+        (0..self.signals.len()).filter(|&core| !is_skipped(core)).for_each(|core| targets.insert(core));
+        let task = task_for(targets);
+        let batches = targets.members().map(|core| Batch::of_task(ShardId(core as u16), Box::new(task.clone())));
+        if claims.hashes.is_empty() {
+            self.tasks_count.fetch_add(targets.count() as u32, Release);
+            self.enqueue(&mut queues, batches);
+        } else {
+            lock(&self.deferred_tasks).extend(batches);
+        }
+        targets
     }
 
     /// See [`Epochs::admit_spanning`].
@@ -165,12 +195,8 @@ impl Sequencer {
         self.tasks_count.load(Acquire) > 0
     }
 
-    fn submit_tasks(&self, claims: &mut Claims, cores: &[CoreState]) {
-        if claims.hashes.is_empty() && !claims.tasks.is_empty() {
-            self.tasks_count.fetch_add(claims.tasks.len() as u32, Release);
-            self.submit(claims.tasks.drain(..));
-            cores.iter().for_each(CoreState::ring_doorbell);
-        }
+    fn claims(&self) -> ShardedLockReadGuard<'_, Claims> {
+        self.claims.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[inline]
@@ -180,7 +206,10 @@ impl Sequencer {
 
     /// Rule 1.
     fn submit(&self, batches: impl Iterator<Item = Batch>) {
-        let mut queues = lock(&self.queues);
+        self.enqueue(&mut lock(&self.queues), batches);
+    }
+
+    fn enqueue(&self, queues: &mut [Queues], batches: impl Iterator<Item = Batch>) {
         for batch in batches {
             self.signals(batch.target).pending_count.fetch_add(1, Release);
             self.signals(batch.target).writing_count.fetch_add(batch.writes.into(), Release);
@@ -255,9 +284,12 @@ impl Endpoint {
         &self.shared.epochs
     }
 
-    /// See [`Sequencer::run_everywhere`].
-    pub(super) fn run_everywhere(&self, cores: &[CoreState], task: impl FnOnce(&mut Core) + Clone + Send + Sync + 'static) {
-        self.shared.run_everywhere(cores, task);
+    /// See [`Sequencer::submit_task`].
+    pub(super) fn submit_task<T>(&self, held: CoreSet, task_for: impl FnOnce(CoreSet) -> T) -> CoreSet
+    where
+        T: FnOnce(&mut Core) + Clone + Send + Sync + 'static,
+    {
+        self.shared.submit_task(held, task_for)
     }
 
     /// An empty batch for a connection, which is asked for its requests in each turn from now on.

@@ -11,7 +11,6 @@
 //! Lives here: the stalled requests, and which others must follow them. Not here: their execution (`execute`).
 
 use std::collections::{HashMap, HashSet};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Release;
 
 use super::{Batch, Entry, Role, Use};
@@ -133,7 +132,7 @@ impl Core {
     /// Whether a stalled request may name a key that the transaction thread has claimed.
     pub(super) fn stalls_claimed_key(&self) -> bool {
         let endpoint = &self.context.mesh.sequencer;
-        let claims = endpoint.shared.claims.read().unwrap_or_else(PoisonError::into_inner);
+        let claims = endpoint.shared.claims();
         endpoint.stalled.batches.iter().any(|batch| {
             batch.entries().iter().any(|entry| batch.verb(entry).is_some_and(is_wide) || claims.hashes.contains(&entry.hash))
         })

@@ -8,7 +8,6 @@
 //!
 //! Lives here: this choice, once or twice in a turn. Not here: which requests of a connection are ready (`connection::redis::pipeline_order`).
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Batch, Claims, Endpoint, Entry, Role, Sequencer, Use};
@@ -29,7 +28,7 @@ impl Core {
         self.context.mesh.sequencer.bound_spares(self.context.arena.limit_bytes());
         let (shared, mut any) = (self.context.mesh.sequencer.shared.clone(), false);
         let mut staged = std::mem::take(&mut self.context.mesh.sequencer.staged);
-        let claims = shared.claims.read().unwrap_or_else(PoisonError::into_inner);
+        let claims = shared.claims();
         staged.retain(|&id| {
             let Some(connection) = self.connections.get_mut(id as usize) else { return false };
             if connection.drop_cut_command() {

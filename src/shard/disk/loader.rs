@@ -18,7 +18,7 @@ use std::fmt;
 use arrayvec::ArrayVec;
 
 use super::duplicates::Duplicates;
-use super::records::{BEGIN, COVER, NO_FLUSH, RING, UNSAVED, partition_fence};
+use super::records::{BEGIN, COVER, NO_FLUSH, RENEWABLE, RING, UNSAVED, partition_fence};
 use crate::call::databases::records;
 use crate::call::{Kind, Large};
 use crate::command::{Replica, Typing, Value};
@@ -43,7 +43,7 @@ pub struct Loader {
     planned: Option<Timestamp>,
     /// For each fence, the newest tombstone that has expired.
     partition_fences: BTreeMap<FenceId, Version>,
-    /// Structures that are kept beyond their end, since a later change may move it.
+    /// Structures and renewable strings that are kept beyond their end, since a later change may move it.
     ended: HashMap<Box<[u8]>, Version>,
     /// Keys with a change behind damage that found no base, and with no whole value since.
     cut_keys: BTreeSet<Box<[u8]>>,
@@ -65,6 +65,8 @@ struct Source {
     planned: Option<Timestamp>,
     /// No item of it in memory is older.
     oldest: Option<Version>,
+    /// The version of the last string that was announced as renewable.
+    renewable: Option<Version>,
     /// Records since its flushed items were last removed.
     records_count: usize,
     /// A copy that took many turns, and one that was written at once in its middle.
@@ -201,7 +203,7 @@ impl Loader {
     pub fn finish(mut self, shard: &mut Shard, now: Timestamp) -> Result<Loaded, LoadError> {
         let engine = &mut shard.engine;
         engine.end_presizing();
-        self.ended.iter().for_each(|(key, version)| engine.end_structure(&Key::new(key), *version));
+        self.ended.iter().for_each(|(key, version)| engine.end_prolonged(&Key::new(key), *version));
         engine.restore_unsaved(std::mem::take(&mut self.unsaved)).map_err(LoadError::Unsaved)?;
         // Whole values that exceed the memory are spilled as soon as the regions are open.
         let factor = if engine.awaits_regions() { PEAK_FACTOR } else { 1 };
@@ -242,6 +244,9 @@ impl Loader {
             self.cut_keys.remove(key.bytes);
         }
         match *record {
+            Record::Item { replica, uses } if Some(replica.version) == self.source.renewable && is_sound(&replica) => {
+                self.take_renewable(engine, &Replica { key, ..replica }, uses, now)?
+            }
             Record::Item { ref replica, uses } if is_sound(replica) && self.moves.is_empty() => {
                 self.take_item(engine, replica, uses, now)?
             }
@@ -292,6 +297,7 @@ impl Loader {
                 }
                 self.source.arrivals.push(Arrival { key: key.bytes.into(), copy, parts_count: 0, large: None });
             }
+            Record::Note { topic: RENEWABLE, version, .. } => self.source.renewable = Some(version),
             Record::Note { topic: COVER, version, bytes } => {
                 if let Some(key) = self.own_key(shard, Key::new(bytes), &mut KeyBuffer::new()) {
                     shard.engine.restore_cover(key.bytes, version);
@@ -341,6 +347,21 @@ impl Loader {
             engine.note_uses(&replica.key, uses);
         }
         self.count(engine, replica, restored)
+    }
+
+    #[cold]
+    fn take_renewable(
+        &mut self,
+        engine: &mut Engine,
+        replica: &Replica<'_>,
+        uses: u8,
+        now: Timestamp,
+    ) -> Result<(), LoadError> {
+        self.source.renewable = None;
+        self.note_end(replica, now);
+        self.take_item(engine, &prolonged(replica, now), uses, now)?;
+        engine.restore_renewable(replica.key.bytes, replica.version);
+        Ok(())
     }
 
     #[inline]

@@ -14,6 +14,8 @@ pub(in crate::shard) const BEGIN: u8 = 0;
 pub(in crate::shard) const COVER: u8 = 5;
 /// The fence of a cache beside kept databases has the note's version. Its two bytes are the partition, the lower one first.
 const CACHE_FENCE: u8 = 6;
+/// The string of the note's version follows, and later changes may move its expiry. The note has no bytes.
+pub(super) const RENEWABLE: u8 = 7;
 /// Bytes of the cluster.
 pub(super) const RING: u8 = 64;
 /// A write that its upstream lacks.
@@ -26,6 +28,7 @@ pub(in crate::shard) fn record(noted: Noted<'_>) -> Record<'_> {
     match noted {
         Noted::Item(replica, uses) => Record::Item { replica, uses },
         Noted::Stub(replica, uses) => Record::Stub { replica, uses },
+        Noted::Renewable(version) => Record::Note { topic: RENEWABLE, version, bytes: &[] },
         Noted::Begin { key, copy } => Record::Note { topic: BEGIN, version: copy, bytes: key },
         Noted::Part(replica, Part { index, is_last, total_bytes }) => Record::Part { replica, index, is_last, total_bytes },
         Noted::Change { replica, base } => Record::Change { replica, base },

@@ -3,4 +3,5 @@
 mod balance;
 mod crossing;
 mod one_path;
+mod sleep;
 mod steering;

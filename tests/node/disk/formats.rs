@@ -29,6 +29,7 @@ fn write(server: &Node) {
         "SET flushed x;FLUSHALL;SET string old;SET string new;SET deleted x;DEL deleted;INCRBY number 42;\
          SET ending x PXAT 4000000000123;SET ended x;PEXPIREAT ended 1;SET long:string {};\
          SETRANGE long:string 7 0123456;APPEND long:string 0123456;\
+         EXPIRE long:string 100;EXPIRE long:string 200;PERSIST long:string;\
          HSET hash a 1 b two;RPUSH list c a b;SADD set 1 x;ZADD zset 1.5 a -inf b;\
          HSET long:hash {};HDEL long:hash field7;HSET long:hash field8 changed;\
          RPUSH long:list {};LPOP long:list;LPUSH long:list first;LSET long:list 300 changed;\

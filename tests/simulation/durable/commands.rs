@@ -58,7 +58,7 @@ const STREAM_LINES: &[&str] = &[
 ];
 const LENT: [&[u8]; 2] = [b"l0", b"l1"];
 
-fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
+pub fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 

@@ -13,6 +13,7 @@ mod commands;
 mod flash;
 mod node;
 mod records;
+mod renewals;
 mod rewrites;
 mod stories;
 

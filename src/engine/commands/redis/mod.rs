@@ -727,7 +727,7 @@ impl Keys for Here<'_> {
         if has_room {
             let location = self.engine.set_expiry(found, expiry, self.now.seconds());
             item::set_early(self.engine.log.record_mut(location), typing.early_ms);
-            self.engine.renew(location, self.now);
+            self.engine.with_expiry_patch(location, |engine| engine.renew(location, self.now));
             self.engine.capture_expiry(key.bytes);
             return Ok(true);
         }

@@ -4,15 +4,16 @@
 //!   patches = | offset u32 | length u32 | bytes | ..          in order; each begins within the string or at its end, and may lengthen it
 //! ```
 //!
-//! A write announces its patch before it gives the string a new version, and the journal takes the patch in place of the whole value. A patch
-//! changes only bytes: a write that also changes flags, marks or the expiry announces none.
+//! A write announces its patch before it gives the string a new version, and the journal takes the patch in place of the whole value. A write
+//! that changes flags or marks announces none. A new expiry is an empty patch: the record or frame around the patches has the expiry.
 //!
 //! Lives here: announcing and applying patches, and their bytes.
 //! Not here: which whole copy in the log they build on (`engine::disk::chains`).
 
 use crate::call::Kind;
-use crate::command::{Replica, Value};
+use crate::command::{Replica, Typing, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
+use crate::engine::store::item;
 use crate::engine::store::segment::Location;
 use crate::engine::store::splice::has_meta_marks;
 use crate::engine::store::write::{Source, Write};
@@ -29,6 +30,8 @@ pub(in crate::engine) struct Announced {
     /// The version that they apply to.
     pub base: Version,
     pub patches: Vec<u8>,
+    /// The write may give the string another expiry.
+    pub moves_expiry: bool,
 }
 
 /// A stored string, by its key, its hash in the index and its current version.
@@ -59,7 +62,8 @@ impl Engine {
         }
         let mut patches = [at.to_le_bytes(), count.to_le_bytes()].concat();
         bytes.each_slice(|slice| patches.extend_from_slice(slice));
-        self.deltas.announced = Some(Announced { hash, base: self.log.record(location).version(), patches });
+        self.deltas.announced =
+            Some(Announced { hash, base: self.log.record(location).version(), patches, moves_expiry: false });
         true
     }
 
@@ -68,10 +72,33 @@ impl Engine {
     pub(in crate::engine) fn announce_append(&mut self, write: &Write<'_>) -> bool {
         let (Source::Append(tail), Some(Found { location, .. })) = (write.source, write.found) else { return false };
         let record = self.log.record(location);
-        let is_alike =
-            (record.client_flags(), record.expiry(), record.typing()) == (write.client_flags, write.expiry, write.typing);
+        let is_alike = (record.client_flags(), record.typing().kind) == (write.client_flags, write.typing.kind);
         let is_plain = !write.stale && !write.token_sent && write.cas_override.is_none() && write.version.is_none();
-        is_alike && is_plain && self.announce_patch(location, write.hash, self.log.value(record).len(), tail)
+        let moves_expiry = (record.expiry(), record.typing()) != (write.expiry, write.typing);
+        let is_announced =
+            is_alike && is_plain && self.announce_patch(location, write.hash, self.log.value(record).len(), tail);
+        self.deltas.announced.iter_mut().filter(|_| is_announced).for_each(|announced| announced.moves_expiry = moves_expiry);
+        is_announced
+    }
+
+    /// Runs `renew`, which gives a new version to a record whose expiry was changed in place.
+    #[inline]
+    pub(in crate::engine) fn with_expiry_patch(&mut self, location: Location, renew: impl FnOnce(&mut Self)) {
+        let record = self.log.record(location);
+        let is_long = record.is_extended() || record.value().len() >= PATCHED_BYTES_MIN;
+        let is_announced = is_long && self.announce_expiry(location);
+        renew(self);
+        if is_announced {
+            self.end_patch(true);
+        }
+    }
+
+    #[cold]
+    fn announce_expiry(&mut self, location: Location) -> bool {
+        let (hash, Some(length)) = (self.hash_at(location), self.patchable_bytes(location)) else { return false };
+        let is_announced = self.announce_patch(location, hash, length, Value::EMPTY);
+        self.deltas.announced.iter_mut().filter(|_| is_announced).for_each(|announced| announced.moves_expiry = true);
+        is_announced
     }
 
     /// Ends the announced write. If it `is_done`, its patch becomes the delta of the last command.
@@ -104,33 +131,41 @@ impl Engine {
         let record = self.log.record(found.location);
         let base = Base { key: incoming.key.bytes, hash: self.index.hash(&incoming.key), version: record.version() };
         let length = length_behind(self.patchable_bytes(found.location)?, patches)?;
-        if (record.expiry(), record.typing()) != (incoming.expiry, incoming.typing)
-            || limits::item_total_bytes(base.key.len(), length) > self.options.item_bytes_max as usize
-        {
+        if limits::item_total_bytes(base.key.len(), length) > self.options.item_bytes_max as usize {
             return None;
         }
-        self.apply_patches(base, patches, incoming.version, now).ok()?.then_some(Merge::Taken)
+        self.apply_patches(base, patches, incoming, now).ok()?.then_some(Merge::Taken)
     }
 
-    /// Applies patches that were made elsewhere, and gives the string their version. False if the string is not here,
-    /// or if they do not fit it.
+    /// Applies patches that were made elsewhere, and gives the string the version and the expiry of `change`. False if the
+    /// string is not here, or if they do not fit it.
     pub(in crate::engine) fn apply_patches(
         &mut self,
         base: Base<'_>,
         patches: &[u8],
-        version: Version,
+        change: &Replica<'_>,
         now: Timestamp,
     ) -> Result<bool, Refusal> {
         let Some(found) = self.find_base(base, now) else { return Ok(false) };
         let Some(length) = self.patchable_bytes(found.location) else { return Ok(false) };
         let Some(new_length) = length_behind(length, patches) else { return Ok(false) };
-        self.deltas.announced = Some(Announced { hash: base.hash, base: base.version, patches: patches.to_vec() });
+        let (record, version) = (self.log.record(found.location), change.version);
+        let moves_expiry = (record.expiry(), record.typing()) != (change.expiry, change.typing);
+        let has_type_field = record.typing() != Typing::default();
+        self.deltas.announced =
+            Some(Announced { hash: base.hash, base: base.version, patches: patches.to_vec(), moves_expiry });
         // Only the first overwrite can fail, when a reader holds the value.
-        let is_written =
-            new_length == length && each(patches).all(|Patch { at, bytes }| self.log.overwrite(found.location, at, bytes));
+        let is_written = new_length == length
+            && (has_type_field || change.typing.early_ms == 0)
+            && each(patches).all(|Patch { at, bytes }| bytes.is_empty() || self.log.overwrite(found.location, at, bytes));
         let applied = if is_written {
-            self.note_restamp(found.location, version, None);
-            self.restamp(found.location, version, now);
+            let mut location = found.location;
+            if moves_expiry {
+                location = self.set_expiry(found, change.expiry, now.seconds());
+                item::set_early(self.log.record_mut(location), change.typing.early_ms);
+            }
+            self.note_restamp(location, version, None);
+            self.restamp(location, version, now);
             self.observe(version);
             self.index.touch(found.place, false);
             Ok(true)
@@ -141,25 +176,29 @@ impl Engine {
             new.resize(new_length - start, 0);
             each(patches).for_each(|Patch { at, bytes }| new[at - start..][..bytes.len()].copy_from_slice(bytes));
             let source = if start == 0 { Source::New(Value::Bytes(&new)) } else { Source::Append(Value::Bytes(&new)) };
-            self.rewrite(base, source, Some(version), now)
+            self.rewrite(base, source, Some(change), now)
         };
         self.deltas.announced = None;
         applied
     }
 
-    /// Gives a string other bytes, and keeps its flags and expiry. False if the string was evicted to make room.
+    /// Gives a string other bytes, and keeps its flags. It keeps its expiry too, or takes the version and the expiry of `change`.
+    /// False if the string was evicted to make room.
     pub(in crate::engine) fn rewrite(
         &mut self,
         base: Base<'_>,
         source: Source<'_>,
-        version: Option<Version>,
+        change: Option<&Replica<'_>>,
         now: Timestamp,
     ) -> Result<bool, Refusal> {
         for _ in 0..TRIES_MAX {
             let Some(found) = self.find_base(base, now) else { return Ok(false) };
             let record = self.log.record(found.location);
-            let mut write = Write { version, ..Write::new(base.key, base.hash, Some(found), source) };
+            let mut write = Write::new(base.key, base.hash, Some(found), source);
             (write.client_flags, write.expiry, write.typing) = (record.client_flags(), record.expiry(), record.typing());
+            if let Some(change) = change {
+                (write.version, write.expiry, write.typing) = (Some(change.version), change.expiry, change.typing);
+            }
             match self.put(&write, now) {
                 Err(Refusal::Again) => {}
                 written => return written.map(|_| true),
@@ -298,6 +337,26 @@ mod tests {
                 );
             }
             [coordinator, owner, restarted].iter().for_each(Engine::verify);
+        }
+    }
+
+    #[test]
+    fn a_new_expiry_of_a_long_string_reaches_another_owner_as_a_patch() {
+        for length in [5_000, 40_000, 300_000] {
+            let [mut coordinator, mut owner] = [(); 2].map(|()| engine());
+            run(&mut coordinator, &format!("SETRANGE k {length} x"));
+            owner.merge(&coordinator.copy_of(&Key::new(b"k"), NOW).unwrap(), NOW);
+            for line in ["EXPIRE k 100", "PEXPIRE k 100500", "PEXPIRE k 700", "EXPIRE k 90000", "PERSIST k"] {
+                run(&mut coordinator, line);
+                let (replica, changes) = coordinator.copy_with_changes(&Key::new(b"k"), NOW).unwrap();
+                let (base, patches) = changes.unwrap_or_else(|| panic!("{line} at {length}"));
+                assert_eq!(patches.len(), 8);
+                let merged = owner.merge_changes(&Replica { value: Value::Bytes(patches), ..replica }, base, NOW);
+                let copy = owner.copy_of(&Key::new(b"k"), NOW).unwrap();
+                assert_eq!((merged, copy.expiry, copy.typing), (Some(Merge::Taken), replica.expiry, replica.typing), "{line}");
+                assert_eq!(state(&mut owner), state(&mut coordinator));
+            }
+            owner.verify();
         }
     }
 

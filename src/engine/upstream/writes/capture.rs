@@ -244,10 +244,10 @@ impl Engine {
     #[inline]
     pub(in crate::engine) fn note_touch(&mut self, location: Location, now: Timestamp) {
         if !self.is_saved(self.log.record(location).key()) {
-            return self.bump_version(location, now);
+            return self.with_expiry_patch(location, |engine| engine.bump_version(location, now));
         }
         let key: Box<[u8]> = self.log.record(location).key().into();
-        self.renew(location, now);
+        self.with_expiry_patch(location, |engine| engine.renew(location, now));
         self.capture_expiry(&key);
     }
 

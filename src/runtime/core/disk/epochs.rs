@@ -7,25 +7,31 @@
 //! The sequencer puts the task at one point of the global order. So no command of a Redis client is in an earlier epoch than a
 //! command before it, and none is in two epochs.
 //!
+//! A core that is in the kernel and has no changes skips the epoch, and sleeps on. The requesting core holds its engine meanwhile,
+//! so that no command can lie before the epoch's end on that core.
+//!
 //! | mode | a series of epochs begins | an epoch ends | the series ends |
 //! |---|---|---|---|
 //! | `everysec` | with the first Redis client | every 10 ms | never |
 //! | `always` | before a *spanning* write, which waits for that | when the last one is durable | 10 s after the last spanning write |
 //!
 //! A write spans cores if its client has an unanswered write on another core. Other writes need no epochs in `always`, because
-//! each is durable before any client sees it. An epoch costs a sync on every core, which clients that send one key at a time do
+//! each is durable before any client sees it. An epoch costs a sync on several cores, which clients that send one key at a time do
 //! not pay.
 //!
 //! Lives here: the timing and the conditions. Not here: the meaning of an epoch for a log and for recovery (`crate::disk::epochs`).
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
-use crate::disk::Wish;
+use crate::disk::{Epoch, Wish};
+use crate::engine::Engine;
 use crate::limits;
 use crate::routing::ShardId;
 use crate::runtime::core::Core;
+use crate::runtime::mesh::CoreSet;
 use crate::runtime::shared::sequencer_faults::OrderFault;
+use crate::sync::Padded;
 use crate::time::Monotonic;
 
 /// The epoch state that all cores of a node share.
@@ -33,10 +39,12 @@ pub(crate) struct Epochs {
     last: AtomicU64,
     /// When the last epoch's end was requested, in milliseconds of `Context::at`.
     last_ms: AtomicU64,
-    /// The number of cores that have not ended the last epoch yet.
+    /// The number of cores that have yet to end the last epoch.
     running_count: AtomicUsize,
-    /// Per core: 1 + the last epoch that is durable in its log, or `TAKES_NONE`.
-    durable: Box<[AtomicU64]>,
+    /// Per core.
+    logs: Box<[LogProgress]>,
+    /// Per core: its log had not changed since its last epoch when it logged its last turn.
+    unchanged: Box<[Padded<AtomicBool>]>,
     /// The first epoch that all logs have in their current series.
     first_common: AtomicU64,
     /// Until when `always` keeps a series, in milliseconds of `Context::at`.
@@ -45,11 +53,38 @@ pub(crate) struct Epochs {
     awaited_until_ms: AtomicU64,
 }
 
+/// One log's part in the epochs.
+#[derive(Default)]
+struct LogProgress {
+    /// 1 + the epoch up to which it is durable, or `TAKES_NONE`.
+    durable: AtomicU64,
+    /// The last epoch that it has not skipped.
+    joined: AtomicU64,
+}
+
+impl LogProgress {
+    /// The epoch up to which the log is durable, counting the skipped ones up to `last`. `None` if it takes no epochs.
+    fn durable_through(&self, last: u64) -> Option<u64> {
+        let durable = self.durable.load(Acquire).checked_sub(1)?;
+        Some(if durable >= self.joined.load(Acquire) { last } else { durable.min(last) })
+    }
+}
+
 impl Epochs {
     pub fn new(cores_count: usize) -> Self {
-        let durable = (0..cores_count).map(|_| AtomicU64::new(TAKES_NONE)).collect();
+        let logs = (0..cores_count).map(|_| LogProgress::default()).collect();
+        let unchanged = (0..cores_count).map(|_| Padded::default()).collect();
         let (last, last_ms, running_count, wanted_until_ms, awaited_until_ms) = Default::default();
-        Self { last, last_ms, running_count, durable, first_common: AtomicU64::new(1), wanted_until_ms, awaited_until_ms }
+        Self {
+            last,
+            last_ms,
+            running_count,
+            logs,
+            unchanged,
+            first_common: AtomicU64::new(1),
+            wanted_until_ms,
+            awaited_until_ms,
+        }
     }
 
     /// Whether the logs could have a series, but recovery would not find one.
@@ -82,13 +117,29 @@ impl Epochs {
 
     /// The last epoch that is durable in all logs; `None` while one of them takes no epochs.
     pub fn confirmed(&self) -> Option<u64> {
-        self.durable.iter().map(|durable| durable.load(Acquire)).min()?.checked_sub(1)
+        let last = self.last.load(Acquire);
+        self.logs.iter().try_fold(last, |confirmed, log| Some(confirmed.min(log.durable_through(last)?)))
     }
 
     /// Publishes a core's last durable epoch. Returns whether it has changed.
     fn set_durable(&self, core: ShardId, epoch: Option<u64>) -> bool {
-        let (durable, value) = (&self.durable[usize::from(core.0)], epoch.map_or(TAKES_NONE, |epoch| epoch + 1));
-        durable.load(Relaxed) != value && durable.swap(value, Release) != value
+        let (durable, value) = (&self.logs[usize::from(core.0)].durable, epoch.map_or(TAKES_NONE, |epoch| epoch + 1));
+        durable.load(Relaxed) != value && durable.swap(value, SeqCst) != value
+    }
+
+    /// Whether a core without new changes may skip the next epoch. One that `syncs` must reach each log that is not durable yet.
+    fn may_skip(&self, core: usize, syncs: bool) -> bool {
+        let last = self.last.load(Relaxed);
+        self.unchanged[core].load(Relaxed) && (!syncs || self.logs[core].durable_through(last) == Some(last))
+    }
+
+    /// Records that these cores end the next epoch, and that the others skip it.
+    fn advance(&self, joining: CoreSet) -> Epoch {
+        let number = self.last.load(Relaxed) + 1;
+        joining.members().for_each(|core| self.logs[core].joined.store(number, Release));
+        self.running_count.store(joining.count(), Relaxed);
+        self.last.store(number, Release);
+        Epoch { number, sum: self.logs.iter().map(|log| log.joined.load(Relaxed)).sum() }
     }
 }
 
@@ -105,13 +156,13 @@ impl Core {
         let takes_epochs = !*draining && shard.cluster.is_none() && disk.takes_epochs();
         let takes_epochs = takes_epochs && !OrderFault::NoEpochs.is_planted();
         let before = epochs.confirmed();
-        // The core whose sync completes an epoch wakes the others, because one of their clients may be waiting.
-        if epochs.set_durable(shard.id, takes_epochs.then(|| disk.storage_mut().durable_epoch()))
-            && epochs.confirmed() != before
-        {
-            shared.cores.iter().for_each(|core| core.ring_doorbell());
+        let has_changed = epochs.set_durable(shard.id, takes_epochs.then(|| disk.storage_mut().durable_epoch()));
+        let confirmed = if has_changed { epochs.confirmed() } else { before };
+        // The core whose sync completes an epoch wakes the others that have it, because one of their clients may be waiting.
+        if confirmed != before {
+            let waits = |log: &LogProgress| before.zip(confirmed).is_none_or(|(before, _)| log.joined.load(Relaxed) > before);
+            shared.cores.iter().zip(&epochs.logs).filter(|(_, log)| waits(log)).for_each(|(core, _)| core.ring_doorbell());
         }
-        let confirmed = epochs.confirmed();
         disk.follow_epochs(shard, confirmed, context.at);
         disk_state.iter_mut().for_each(|state| state.followed_epoch = confirmed);
     }
@@ -122,12 +173,16 @@ impl Core {
         state.is_some_and(|state| state.followed_epoch != self.context.mesh.sequencer.epochs().confirmed())
     }
 
-    /// Asks all cores to end the epoch, if this core's log needs that. Called after a turn has been logged.
+    /// Asks the cores to end the epoch, if this core's log needs that. Called after a turn has been logged.
     pub(in crate::runtime) fn request_epoch(&mut self) {
         let Self { context, disk_state, .. } = self;
         let (sequencer, at) = (&context.mesh.sequencer, context.at);
         let Some(disk) = disk_state.as_mut().and_then(|state| state.disk.as_deref_mut()) else { return };
         let (epochs, cores) = (sequencer.epochs(), &context.mesh.shared.cores);
+        let (unchanged, is_unchanged) = (&epochs.unchanged[usize::from(context.shard.id.0)], disk.storage().may_skip_epoch());
+        if unchanged.load(Relaxed) != is_unchanged {
+            unchanged.store(is_unchanged, Relaxed);
+        }
         let (is_always, own_wish) = (context.shard.engine.holds_answers(), disk.storage_mut().epoch_wish(at));
         let wish = own_wish.unwrap_or(match is_always {
             true if epochs.is_wanted(at) => Wish::Now,
@@ -141,14 +196,23 @@ impl Core {
             && epochs.running_count.compare_exchange(0, cores.len(), AcqRel, Relaxed).is_ok()
         {
             epochs.last_ms.store(at.ms(), Relaxed);
-            let epoch = epochs.last.fetch_add(1, Relaxed) + 1;
-            let epoch = Some(epoch).filter(|&epoch| !is_always || epochs.is_wanted(at) || !epochs.may_end_series(epoch, at));
-            sequencer.run_everywhere(cores, move |core| core.end_epoch(epoch, wish == Wish::Now));
+            let (next, syncs) = (epochs.last.load(Relaxed) + 1, wish == Wish::Now);
+            let goes_on = !is_always || epochs.is_wanted(at) || !epochs.may_end_series(next, at);
+            let candidates = (0..cores.len()).filter(|&core| goes_on && epochs.may_skip(core, syncs));
+            // The flag may have changed before the engine was held.
+            let is_idle = |core: usize, engine: &Engine| epochs.may_skip(core, syncs) && !engine.has_unlogged_changes();
+            let joining = context.mesh.access.holding(candidates, is_idle, |idle| {
+                sequencer.submit_task(idle, |joining| {
+                    let epoch = Some(epochs.advance(joining)).filter(|_| goes_on);
+                    move |core: &mut Core| core.end_epoch(epoch, syncs)
+                })
+            });
+            joining.members().for_each(|core| cores[core].ring_doorbell());
         }
     }
 
     /// Ends an epoch in this core's log. `None` ends the series.
-    fn end_epoch(&mut self, epoch: Option<u64>, syncs: bool) {
+    fn end_epoch(&mut self, epoch: Option<Epoch>, syncs: bool) {
         self.log_turn();
         self.context.mesh.sequencer.has_redis_clients = false;
         let (at, epochs) = (self.context.at, self.context.mesh.sequencer.epochs());
@@ -156,7 +220,7 @@ impl Core {
             match epoch.filter(|_| epochs.confirmed().is_some()) {
                 Some(epoch) => {
                     if !log.has_open_series() {
-                        epochs.first_common.fetch_max(epoch, SeqCst);
+                        epochs.first_common.fetch_max(epoch.number, SeqCst);
                     }
                     log.end_epoch(epoch, syncs, at);
                 }

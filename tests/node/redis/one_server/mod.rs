@@ -532,7 +532,7 @@ fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
     assert_eq!(connect(&site.start(ALWAYS_ON_FOUR).server).ask(&format!("MGET{}", keys(16))), ["2"; 16].join(" "));
 }
 
-/// A start goes back to the last epoch of all logs, so no write counts as synced before its epoch is in all of them.
+/// A start goes back to the last complete epoch, so no write counts as synced before its epoch is complete.
 #[test]
 #[ignore = "slow"]
 fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
@@ -544,9 +544,9 @@ fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
         for number in 3 * round..3 * round + 3 {
             assert!(client.ask(&format!("SET k{number} 1; WAITAOF 1 0 0")).ends_with("1 0"));
         }
-        // The format: length 16, kind 11, epoch 1, and the lowest byte of the oldest file.
-        let has_mark =
-            |path: &_| fs::read(path).unwrap().windows(13).any(|bytes| bytes == b"\x10\0\0\x0b\x01\0\0\0\0\0\0\0\x01");
+        // The format: length 24, kind 11, epoch 1, the oldest file, and the lowest byte of the sum for four logs.
+        let mark = b"\x18\0\0\x0b\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x04";
+        let has_mark = |path: &_| fs::read(path).unwrap().windows(mark.len()).any(|bytes| bytes == mark);
         assert!(round > 0 || site.paths("log", "").iter().any(has_mark));
     }
     tool("check", &site, None).unwrap();
