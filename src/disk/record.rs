@@ -129,8 +129,8 @@ impl<'a> Record<'a> {
         else {
             return None;
         };
-        let has_marks = replica.stale || replica.token_sent || replica.tombstone || typing != Typing::default();
-        (!has_marks).then_some(Plain { key: key.bytes, value, client_flags, version, expiry })
+        let has_marks = replica.stale || replica.token_sent || replica.tombstone;
+        (!has_marks).then_some(Plain { key: key.bytes, value, client_flags, version, expiry, typing })
     }
 
     /// Writes all but the value, [`FIELDS_BYTES_MAX`] at most. [`close`] fills the length in.
@@ -220,7 +220,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// An item without marks, type or uses: nearly every record of a busy log.
+/// An item without marks or uses: nearly every record of a busy log.
 #[derive(Clone, Copy)]
 pub(super) struct Plain<'a> {
     key: &'a [u8],
@@ -228,6 +228,7 @@ pub(super) struct Plain<'a> {
     client_flags: u32,
     version: Version,
     expiry: Expiry,
+    typing: Typing,
 }
 
 impl Plain<'_> {
@@ -242,6 +243,11 @@ impl Plain<'_> {
                 fields[end..end + 4].copy_from_slice(&field.to_le_bytes());
                 (end, marks) = (end + 4, marks | mark);
             }
+        }
+        if self.typing != Typing::default() {
+            let [low, high] = self.typing.early_ms.to_le_bytes();
+            fields[end..end + 3].copy_from_slice(&[self.typing.kind.0, low, high]);
+            (end, marks) = (end + 3, marks | HAS_TYPING);
         }
         fields[end..end + 2].copy_from_slice(&(self.key.len() as u16).to_le_bytes());
         let (start, bytes) = (output.len(), end + 2 + self.key.len() + self.value.len());
@@ -415,8 +421,8 @@ impl<'a> Fields<'a> {
 pub(super) const OPENING_BYTES: usize = 12;
 /// An upper bound of a record's length without its value, also within a `LONG`.
 pub(super) const FIELDS_BYTES_MAX: usize = ITEM_KEY_BYTES_MAX + 64;
-/// The opening, marks, expiry, client flags, and the length of the key.
-const PLAIN_FIELDS_BYTES_MAX: usize = OPENING_BYTES + 11;
+/// The opening, marks, expiry, client flags, typing, and the length of the key.
+const PLAIN_FIELDS_BYTES_MAX: usize = OPENING_BYTES + 14;
 
 pub(super) const ITEM: u8 = 1;
 pub(super) const CHANGE: u8 = 2;
@@ -457,7 +463,7 @@ mod tests {
                 stale: false,
                 token_sent: false,
                 tombstone: false,
-                typing: Typing::default(),
+                typing: if value.len() > 1 { Typing { kind: Kind::HASH, early_ms: 999 } } else { Typing::default() },
             };
             let record = Record::Item { replica, uses: 0 };
             let (mut plain, mut general) = (Blocks::with_capacity(4096), Blocks::with_capacity(4096));

@@ -2,17 +2,19 @@
 //!
 //! An entry names a key and its new version; the value is read from memory at the end of the turn. An entry whose version
 //! is no longer the key's is skipped, because a later one follows. So a value is copied once a turn, however often it is
-//! written. A short plain string is copied into its entry instead: by the end of a long turn, its index line and its
-//! record have left the CPU cache.
+//! written. A short item without marks is copied into its entry instead: by the end of a long turn, or on the owner's CPU after
+//! a borrower's write, its index line and its record are not in the cache.
 //!
 //! Lives here: the hooks that the write paths call, and `drain_journal`. Not here: copies of structures (`structures`).
 
 use super::chains::Chains;
 use super::{Noted, Part, is_planted};
+use crate::call::Kind;
 use crate::command::{Replica, Typing, Value};
 use crate::engine::store::index::Slot;
 use crate::engine::store::item::Record;
 use crate::engine::store::segment::Location;
+use crate::engine::store::splice::has_meta_marks;
 use crate::engine::{Engine, FenceId};
 use crate::key::{Encoding, Key};
 use crate::time::{Expiry, Timestamp};
@@ -45,11 +47,8 @@ struct Entry {
 pub(super) enum What {
     /// The key got the version; with none, it was removed.
     Key,
-    /// The key got a string without marks, whose bytes are in the entry.
-    Plain {
-        client_flags: u32,
-        expiry: Expiry,
-    },
+    /// The key got an item without marks, whose value is in the entry.
+    Copied(Copied),
     /// Valid only while the key has the structure of this copy.
     Structure(Version, Step),
     /// The value holds the patches of a string since `base`. Valid only while the string builds on this copy.
@@ -64,6 +63,25 @@ pub(super) enum What {
     PartitionFence(FenceId),
     Ring,
     Unsaved,
+}
+
+/// The fields of an item whose value is in its entry.
+#[derive(Clone, Copy)]
+pub(super) struct Copied {
+    pub client_flags: u32,
+    pub expiry: Expiry,
+    pub typing: Typing,
+}
+
+impl Copied {
+    /// `None` for a record that must be read at the end of the turn.
+    #[inline(always)]
+    pub fn of(record: Record<'_>) -> Option<Self> {
+        let (typing, has_marks) = (record.typing(), record.is_tombstone() || has_meta_marks(record));
+        // A purge of expired fields changes a hash without an entry.
+        let is_copied = !has_marks && !record.is_extended() && typing.kind != Kind::EXPIRING_HASH;
+        is_copied.then(|| Self { client_flags: record.client_flags(), expiry: record.expiry(), typing })
+    }
 }
 
 /// A record of a structure whose bytes are in the entry.
@@ -141,16 +159,9 @@ impl Engine {
             return;
         }
         let record = self.log.record(location);
-        let has_marks = record.is_tombstone() || record.stale() || record.token_sent() || record.cas_override().is_some();
-        if has_marks || record.is_extended() || record.typing() != Typing::default() {
-            self.journal.enter_key(record.key(), hash, record.version(), self.logged_bytes(record));
-        } else {
-            self.journal.enter_plain(
-                (record.key(), hash),
-                record.version(),
-                record.value(),
-                (record.client_flags(), record.expiry()),
-            );
+        match Copied::of(record) {
+            Some(copied) => self.journal.enter_value((record.key(), hash), record.version(), record.value(), copied),
+            None => self.journal.enter_key(record.key(), hash, record.version(), self.logged_bytes(record)),
         }
     }
 
@@ -225,9 +236,9 @@ impl Engine {
             (key, rest) = rest.split_at(entry.key_bytes);
             (value, rest) = rest.split_at(entry.value_bytes);
             match entry.what {
-                What::Plain { client_flags, expiry } => {
+                What::Copied(Copied { client_flags, expiry, typing }) => {
                     let replica = Replica::string(unhashed(key), Value::Bytes(value), client_flags, entry.version, expiry);
-                    put(Noted::Item(replica, 0));
+                    put(Noted::Item(Replica { typing, ..replica }, 0));
                 }
                 What::Key => self.drain_key(entry, key, &mut put),
                 What::Structure(copy, step) => self.step_of(entry, (copy, step), key, value).into_iter().for_each(&mut put),

@@ -18,7 +18,7 @@ use std::collections::HashMap;
 
 use super::{Engine, FenceId};
 use crate::call::{Fault, batch};
-use crate::command::{Call, Command, Error, Replica, Reply, Set, Value, Verb};
+use crate::command::{Call, Command, Error, Replica, Reply, Set, Typing, Value, Verb};
 use crate::key::Key;
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
@@ -33,7 +33,7 @@ mod structures;
 mod stubs;
 
 pub(crate) use entries::Entries;
-use entries::What;
+use entries::{Copied, What};
 pub(crate) use restoring::{Overflow, Restored};
 pub(crate) use saving::{Pass, Pour};
 pub(crate) use structures::{Copier, Target};
@@ -459,22 +459,21 @@ impl Journal {
     pub fn note_set(&mut self, key: (&[u8], u64), version: Version, set: &Set<'_>, expiry: Expiry) {
         self.changes_count += 1;
         if self.is_on {
-            self.enter_plain(key, version, set.value, (set.client_flags, expiry));
+            self.enter_value(
+                key,
+                version,
+                set.value,
+                Copied { client_flags: set.client_flags, expiry, typing: Typing::default() },
+            );
         }
     }
 
     #[inline(never)]
-    fn enter_plain(
-        &mut self,
-        (key, hash): (&[u8], u64),
-        version: Version,
-        value: &[u8],
-        (client_flags, expiry): (u32, Expiry),
-    ) {
+    fn enter_value(&mut self, (key, hash): (&[u8], u64), version: Version, value: &[u8], copied: Copied) {
         if value.len() > COPIED_BYTES_MAX {
             return self.enter_key(key, hash, version, value.len());
         }
-        self.enter(What::Plain { client_flags, expiry }, (key, hash), version, value);
+        self.enter(What::Copied(copied), (key, hash), version, value);
     }
 
     #[inline(never)]
@@ -547,7 +546,7 @@ impl Journal {
 /// Substrings of the names of commands that remove data. No flag distinguishes these commands from `EXPIRE`, which could
 /// grow the log without end.
 const REMOVING: [&str; 5] = ["del", "unlink", "pop", "rem", "trim"];
-/// Longest string that is copied into its entry, in bytes.
+/// Longest value that is copied into its entry, in bytes.
 const COPIED_BYTES_MAX: usize = 256;
 /// The number of keys for which the table of unsynced changes always keeps its memory.
 const UNSYNCED_KEPT_MIN: usize = 128;

@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use super::entries::{Step, What};
+use super::entries::{Copied, Step, What};
 use super::stubs::ColdKeys;
 use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Value};
@@ -92,7 +92,7 @@ impl Copier {
 
 impl Engine {
     /// Reports that a record is about to get a new version in place. For a structure, `changes` is the delta;
-    /// `None` if that is unknown.
+    /// `None` if that is unknown. Any other record must be final but for its version, unless `changes` is `None`.
     #[inline(always)]
     pub(in crate::engine) fn note_restamp(&mut self, location: Location, version: Version, changes: Option<&[u8]>) {
         self.tell_readers(location);
@@ -104,7 +104,8 @@ impl Engine {
 
     #[inline(never)]
     fn enter_restamp(&mut self, location: Location, version: Version, changes: Option<&[u8]>) {
-        let (hash, copy) = (self.hash_at(location), self.log.copy_name(location));
+        let is_extended = self.log.record(location).is_extended();
+        let (hash, copy) = (self.hash_at(location), is_extended.then(|| self.log.copy_name(location)).flatten());
         if copy.is_some() {
             self.follow(location, hash, version, changes);
         }
@@ -119,6 +120,9 @@ impl Engine {
                 version,
                 changes,
             );
+        }
+        if let Some(copied) = changes.and_then(|_| Copied::of(record)) {
+            return self.journal.enter_value((record.key(), hash), version, record.value(), copied);
         }
         self.journal.enter_key(record.key(), hash, version, self.logged_bytes(record));
         self.log.set_copy_name(location, Version::NONE);

@@ -132,7 +132,7 @@ impl Disk {
         let (log, splits, clock) = (&mut self.log, is_planted!(shard.engine, TurnSplit), shard.engine.clock());
         let count = shard.engine.drain_journal(
             now,
-            // Inlined, a plain string goes from its entry to the frame without becoming a `Record`.
+            // Inlined, a short item goes from its entry to the frame without becoming a `Record`.
             #[inline(always)]
             |noted| {
                 log.append(&record(noted));
