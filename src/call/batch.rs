@@ -211,14 +211,17 @@ impl Runner<'_> {
             Ok(Done::Wait { null_array, .. }) => {
                 // What moves an element answers as its relatives that do not wait.
                 let moves = |spec: &Spec| ["blmove", "brpoplpush"].contains(&spec.name);
-                let null_array = null_array && !self.registry.spec(call.number).is_some_and(moves);
-                let protocol = if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                let mut answer = Answer::new(answer, protocol);
-                if null_array { answer.null_array() } else { answer.null() }
+                put_timeout(call, null_array && !self.registry.spec(call.number).is_some_and(moves), answer);
             }
             Err(fault) => self.refuse(call, &fault, answer),
         }
     }
+}
+
+/// Writes the reply of a command whose wait has timed out.
+pub(crate) fn put_timeout(call: Call, null_array: bool, output: &mut Vec<u8>) {
+    let mut answer = Answer::new(output, if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+    if null_array { answer.null_array() } else { answer.null() }
 }
 
 /// The answer to a command that the node of its key lacks, or has with other arguments. Nothing was executed.

@@ -218,12 +218,6 @@ pub(crate) fn is_pop(registry: &Registry, command: &Batch) -> bool {
     matches!(Shape::of(registry, command), Shape::Pop(_) | Shape::PopMany(_))
 }
 
-/// Writes the reply of a command whose wait has timed out.
-pub(crate) fn put_timeout(call: Call, null_array: bool, output: &mut Vec<u8>) {
-    let mut answer = Answer::new(output, if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
-    if null_array { answer.null_array() } else { answer.null() }
-}
-
 /// Words, each behind its length.
 pub(crate) fn framed(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -31,7 +31,7 @@ use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::shared::Shared;
-use crate::runtime::shared::requests::{ControlRequest, OwnedControl};
+use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::time::Timestamp;
 
 /// `--crossing`: the most that a core may do for a key of another core.
@@ -343,6 +343,13 @@ impl Outbox {
     #[cold]
     pub(super) fn tell_news(&self, core: ShardId, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
         take_news(engine, tells_of).into_iter().for_each(|control| self.send(core, control));
+    }
+
+    /// Sends the events and messages of a request that has run on `core`.
+    pub(super) fn tell_events(&self, core: ShardId, events: Vec<Event>) {
+        if !events.is_empty() {
+            self.send(core, OwnedControl::Channels(ChannelRequest::Events { events }));
+        }
     }
 
     pub(super) fn send(&self, core: ShardId, control: OwnedControl) {

@@ -20,7 +20,7 @@ use crate::key::{Key, KeyName};
 use crate::routing::ShardId;
 use crate::runtime::os::sys;
 use crate::runtime::shared::broker::{Push, Served};
-use crate::runtime::shared::requests::{ChannelRequest, OwnedControl, OwnedTogether};
+use crate::runtime::shared::requests::{OwnedControl, OwnedTogether};
 use crate::runtime::shared::waiters::{DESERTED_COUNT_MAX, Turn, Waiter, Waiters};
 use crate::time::Timestamp;
 
@@ -111,9 +111,7 @@ impl Arrivals<'_> {
         let origin = Origin { core: self.core.0, writer, now: self.now };
         let is_done = LockedRun::new(self.engine, &|_, _| 0, origin).call(call, words, &mut ran);
         self.outbox.tell_news(self.core, self.engine, |_| true);
-        if !ran.events.is_empty() {
-            self.outbox.send(self.core, OwnedControl::Channels(ChannelRequest::Events { events: ran.events }));
-        }
+        self.outbox.tell_events(self.core, ran.events);
         is_done.then_some(ran.reply)
     }
 

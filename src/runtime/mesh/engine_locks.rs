@@ -30,7 +30,6 @@ use super::visits::{Offers, Visit};
 use crate::call::Event;
 use crate::engine::{Engine, EngineSet, OWNERS_MAX};
 use crate::routing::ShardId;
-use crate::runtime::shared::requests::{ChannelRequest, OwnedControl};
 use crate::sync::lock;
 
 /// The place where other cores ask for one core's engine, one at a time.
@@ -165,9 +164,7 @@ impl<'a> Locks<'a> {
         self.engines()
             .filter(|(_, engine)| engine.has_news())
             .for_each(|(core, engine)| outbox.tell_news(core, engine, |_| true));
-        if !events.is_empty() {
-            outbox.send(self.own, OwnedControl::Channels(ChannelRequest::Events { events }));
-        }
+        outbox.tell_events(self.own, events);
     }
 
     fn release(&mut self) {

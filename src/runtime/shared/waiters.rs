@@ -57,7 +57,7 @@ struct Queue {
     turns: BTreeSet<Turn>,
 }
 
-/// A waiter's sequence number, in order of arrival. The default precedes all waiters.
+/// A waiter's sequence number, in order of arrival.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Turn(u64);
 
@@ -216,7 +216,7 @@ impl Waiters {
 
     /// Whether a client waits for this key.
     pub fn awaits(&self, key: &KeyName) -> bool {
-        self.behind(key, Turn::default()).is_some()
+        self.behind(key, Turn::FIRST).is_some()
     }
 
     /// Whether a client waits for a key with this hash.

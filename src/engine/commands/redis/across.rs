@@ -149,6 +149,10 @@ impl Keys for Across<'_, '_> {
         self.first.tells_events()
     }
 
+    fn tells_class(&self, class: u8) -> bool {
+        self.first.tells_class(class)
+    }
+
     fn tells_new_keys(&self) -> bool {
         self.first.tells_new_keys()
     }

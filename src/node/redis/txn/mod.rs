@@ -48,7 +48,6 @@ use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedCont
 use crate::runtime::shared::waiters::{Client, Waiters};
 use crate::runtime::shared::watches::Seen;
 use crate::time::Timestamp;
-use crate::types::blocking::put_timeout;
 
 mod blocking;
 mod cold_keys;
@@ -468,7 +467,7 @@ impl Transactions {
         match runner.run(call, words, images.entry(call.database).or_default(), &mut answer) {
             Ok(Done::Answered) => Ran::Answered(answer),
             Ok(Done::Wait { patience_ms, null_array }) => {
-                put_timeout(call, null_array, &mut answer);
+                batch::put_timeout(call, null_array, &mut answer);
                 Ran::Waits(patience_ms, answer)
             }
             Err(fault) => {

@@ -32,7 +32,7 @@ use crate::runtime::shared::sequencer_faults::OrderFault;
 use crate::runtime::shared::services::Services;
 use crate::runtime::shared::waiters::{Client, Waiter};
 use crate::runtime::shared::watches::{REFUSED, Seen, Watch, Watches};
-use crate::types::blocking::{Blocking, put_timeout};
+use crate::types::blocking::Blocking;
 
 /// The reason why a request was not executed. It has had no effect.
 #[derive(Clone, Copy, PartialEq)]
@@ -308,7 +308,7 @@ impl<'a> Plan<'a> {
         let (client, (call, words)) = (self.waiter?, self.request.calls().next()?);
         let (mut batch, mut nothing) = (Batch::default(), Vec::new());
         batch.push(call, words);
-        put_timeout(call, wait.null_array, &mut nothing);
+        batch::put_timeout(call, wait.null_array, &mut nothing);
         let command = Some(Blocking::new(self.registry, batch)).filter(Blocking::takes_elements)?;
         let waiter = Waiter::new(client, command, wait.patience_ms, nothing);
         let mut waiters = services.current_waiters()?;

@@ -198,7 +198,7 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
 
 /// Serves the waiters of one key in arrival order, while the key exists. Adds the awaited targets of their moves to `targets`.
 fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>, targets: &mut Vec<KeyName>) {
-    let mut last = Turn::default();
+    let mut last = Turn::FIRST;
     while let Some(present) = kind
         && let Some(Claimed { turn, client, command }) = Claimed::next(transactions, key, last)
     {
