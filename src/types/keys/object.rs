@@ -5,7 +5,8 @@
 //! Lives here: `OBJECT` and `MEMORY USAGE`. Not here: what a type calls its forms (`call::Type::encoding`).
 
 use super::{is, shown};
-use crate::call::{Done, Facts, Fault, Work, parse_integer};
+use crate::arena::PAGE_BYTES;
+use crate::call::{Done, Facts, Fault, Kind, Work, parse_integer};
 
 /// A name that has subcommands, with one that is none of them.
 pub(in crate::types) fn container(_: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
@@ -14,6 +15,12 @@ pub(in crate::types) fn container(_: &mut Work<'_>, words: &[&[u8]]) -> Result<D
 }
 
 pub(super) fn encoding(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    // A long string lies in pieces, which `peek` would copy together.
+    let is_long = work.keys.facts(words[2]).is_some_and(|facts| facts.bytes > words[2].len() + PAGE_BYTES);
+    if is_long && work.keys.glance(words[2]).is_some_and(|stored| stored.kind == Kind::STRING) {
+        work.answer.bulk(b"raw");
+        return Ok(Done::Answered);
+    }
     match work.keys.peek(words[2]) {
         Some(stored) => {
             let row = work.registry.type_of(stored.kind);
