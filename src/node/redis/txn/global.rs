@@ -18,11 +18,9 @@ use crate::node::redis::key_counts::{Census, WALKED_KEYS_MAX};
 use crate::runtime::sequencer::GlobalLock;
 use crate::runtime::shared::sequencer_faults::OrderFault;
 
-/// Whether a standalone node can take the global lock. With upstreams it has no single order of commands, and a long script would
-/// delay the lock.
+/// Whether a standalone node can take the global lock. A long script would delay it.
 pub(in crate::node::redis) fn is_possible(cores: &Cores) -> bool {
-    let services = &cores.shared.services;
-    services.upstreams.rules().is_empty() && !services.scripts.runs.has_busy()
+    !cores.shared.services.scripts.runs.has_busy()
 }
 
 /// Whether a command on the database with this id is fast enough for all Redis clients to wait for it.
@@ -57,7 +55,10 @@ pub(super) fn is_wanted_by(transactions: &Transactions, batch: &Batch, has_watch
             _ => {}
         }
     }
+    // All Redis clients would wait for an upstream that a command on keys may call.
+    let may_call_upstream = runs_count > 0 && !cores.shared.services.upstreams.rules().is_empty();
     (runs_count > 1 || has_flush || !walks.is_empty())
+        && !may_call_upstream
         && is_possible(cores)
         && walks.into_iter().all(|(query, database)| is_short(query, database, cores))
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use support::mock_upstream::MockUpstream;
 use support::redis::Redis;
 use support::wait::until;
 
@@ -16,7 +17,18 @@ use crate::disk::folder::Site;
 #[test]
 #[ignore = "slow"]
 fn a_flush_takes_all_keys_of_an_mset_or_none() {
-    let (server, is_done) = (start("--cores 4"), AtomicBool::new(false));
+    expect_whole_flushes("--cores 4");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_upstream_for_other_keys_leaves_a_flush_atomic() {
+    let source = MockUpstream::start();
+    expect_whole_flushes(&format!("--cores 4 --upstream {}", source.option("u:/write=through")));
+}
+
+fn expect_whole_flushes(options: &str) {
+    let (server, is_done) = (start(options), AtomicBool::new(false));
     let counts = std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut writer = connect(&server);
