@@ -412,12 +412,21 @@ impl Engine {
     /// Whether to refuse a command that may add data to a database or node that is above its bound and cannot evict. The check is
     /// needed because the growth of a long structure is measured only after the command.
     pub(in crate::engine) fn keeps_no_more(&mut self, call: Call, now: Timestamp) -> bool {
-        self.note_kept();
-        let is_over = (self.options.eviction_disabled && self.arena.excess_bytes() > 0)
-            || (self.numbers.is_kept(call.database) && self.arena.kept_bytes() > self.arena.kept_bytes_max());
-        is_over
+        self.is_above_bound(call.database)
             && self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
-            && self.ensure_room(0, call.database, now) == Err(Fault::Full)
+            && self.refuses_growth(call.database, now)
+    }
+
+    /// Whether the database with this id is above its bound, and no memory can be freed.
+    pub(crate) fn refuses_growth(&mut self, database: u8, now: Timestamp) -> bool {
+        self.is_above_bound(database) && self.ensure_room(0, database, now) == Err(Fault::Full)
+    }
+
+    /// Whether the database with this id, or the node, may not evict and takes more memory than it should.
+    pub(crate) fn is_above_bound(&mut self, database: u8) -> bool {
+        self.note_kept();
+        (self.options.eviction_disabled && self.arena.excess_bytes() > 0)
+            || (self.numbers.is_kept(database) && self.arena.kept_bytes() > self.arena.kept_bytes_max())
     }
 
     pub(in crate::engine) fn may_overdraw(&mut self, database: u8) -> bool {
@@ -434,7 +443,7 @@ impl Engine {
         spare(arena.limit_bytes(), staying).min(kept)
     }
 
-    pub(in crate::engine) fn evicts_for(&self, database: u8) -> bool {
+    pub(crate) fn evicts_for(&self, database: u8) -> bool {
         !self.options.eviction_disabled && !self.numbers.is_kept(database)
     }
 

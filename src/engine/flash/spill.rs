@@ -103,7 +103,7 @@ impl Engine {
 
     /// The error for a write that has found no memory. It names the disk if that is why no value could be spilled.
     #[cold]
-    pub(in crate::engine) fn memory_error(&self) -> Error {
+    pub(crate) fn memory_error(&self) -> Error {
         let is_for_disk = self.may_refuse && self.readiness_now(true) == Readiness::Hindered(Hindrance::DiskSlow);
         if is_for_disk { Error::Line(UNWRITABLE) } else { Error::OutOfMemory }
     }

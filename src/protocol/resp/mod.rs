@@ -264,11 +264,7 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, input:
             None => request(session, conversation, input, Long::Ahead),
         },
         Stage::Keys(keys) => match keys.drops {
-            true => drop_argument(
-                session,
-                Conversation { stage: Stage::Keys(Keys { drops: false, left: keys.left - 1, ..keys }), ..conversation },
-                input,
-            ),
+            true => drop_argument(session, conversation.behind(Keys { drops: false, left: keys.left - 1, ..keys }), input),
             false => next_key(session, conversation, keys, front_of_keys(keys, input, Long::Ahead)),
         },
         Stage::Drop { left } => {

@@ -95,11 +95,7 @@ fn take_whole(
         Step::Reply { framing, .. } if redis::awaits_earlier_pushes(client, requester, &framing.head, context) => {
             Outcome::Blocked
         }
-        Step::Reply { reply, framing, .. } => {
-            redis::count(reply, framing, context);
-            client.answer(framing, b"", reply, output);
-            Outcome::Done
-        }
+        Step::Reply { reply, framing, .. } => answer_at_once(client, reply, framing, context, output),
         Step::Control { control: Control::Together(Together::Exec { count, is_resp3, watches }), framing, .. } => {
             redis::execute_transaction(client, requester, (*count, *is_resp3, *watches), framing, context, output)
         }
@@ -135,6 +131,21 @@ fn take_whole(
         Step::Control { control, framing, .. } => ask_control(client, requester, control, framing, context),
         Step::Skip { .. } | Step::Incomplete { .. } | Step::Body { .. } | Step::Chunked { .. } => Outcome::Done,
     }
+}
+
+/// Sends a reply that the parser has made.
+#[inline]
+fn answer_at_once(
+    client: &mut ClientState,
+    reply: &Reply<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    redis::mset::check_reply(client, reply, &framing.head, context);
+    redis::count(reply, framing, context);
+    client.answer(framing, b"", reply, output);
+    Outcome::Done
 }
 
 /// Executes a command here, or sends it to the core or the node that has its key.

@@ -171,8 +171,7 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
     let place = if HAS_ONE_CORE { Place::Here } else { place };
     let is_ordered = IS_RESP && pipeline_order::applies(client, |engine| engine.key_has_upstream(key), context);
     let stage = |client: &mut ClientState, context: &mut Context| {
-        pipeline_order::stage_plain(client, requester, place, request, key, context);
-        Outcome::Done
+        pipeline_order::stage_plain(client, requester, place, request, key, context)
     };
     // A request travels with the client's key, because another node would take stored bytes for a name of database 0.
     let mut buffer = KeyBuffer::new();

@@ -62,6 +62,8 @@ pub(crate) struct Entry {
     pub role: Role,
     /// Tells the transactions of one connection apart, unless `role` is `Alone`.
     pub transaction: u8,
+    /// The id of its database, if it is a write that was admitted for all cores together with others.
+    pub admitted_database: Option<u8>,
     head: Head,
     encoding: Encoding,
     has_hash_tag: bool,
@@ -192,11 +194,12 @@ impl Batch {
         self.details(entry).map(|details| &details.verb)
     }
 
-    /// The database id of a request, if it is a write of a transaction.
+    /// Whether the last request stores a string.
     #[inline]
-    pub(super) fn admitted_database(&self, entry: &Entry) -> Option<u8> {
-        let database = || if let Some(Verb::Call(call)) = self.verb(entry) { call.database } else { 0 };
-        (entry.role != Role::Alone && entry.writes).then(database)
+    pub fn ends_with_store(&self) -> bool {
+        self.entries
+            .last()
+            .is_some_and(|entry| entry.writes && self.verb(entry).is_none_or(|verb| matches!(verb, Verb::Store(_))))
     }
 
     #[inline]
@@ -214,8 +217,8 @@ impl Batch {
         !self.replies.is_empty()
     }
 
-    pub fn set_last_role(&mut self, role: Role, transaction: u8) {
-        self.entries.last_mut().into_iter().for_each(|entry| (entry.role, entry.transaction) = (role, transaction));
+    pub fn entries_mut(&mut self) -> &mut [Entry] {
+        &mut self.entries
     }
 
     /// Drops the requests from this index on.
@@ -314,6 +317,7 @@ impl Entry {
             is_overdue: false,
             role: Role::Alone,
             transaction: 0,
+            admitted_database: None,
             head,
             encoding: key.encoding,
             has_hash_tag: key.has_hash_tag,

@@ -150,7 +150,7 @@ impl Core {
                 engine.prefetch_items(&mut prefetch);
             }
             let mut starved_since = if entry.is_overdue { Some(Monotonic::LONG_AGO) } else { batch.starved_since };
-            let admitted = batch.admitted_database(entry).map(|database| self.context.shard.engine.begin_admitted(database));
+            let admitted = entry.admitted_database.map(|database| self.context.shard.engine.begin_admitted(database));
             let (ticket, role, served) = (entry.ticket, entry.role, self.run_entry(batch, entry, &mut starved_since));
             admitted.into_iter().for_each(|admitted| self.context.shard.engine.end_admitted(admitted));
             match served {
@@ -282,7 +282,7 @@ impl Executor<'_> {
             }
             scratch.clear();
             engine.set_writer(entry.ticket.descriptor);
-            let admitted = batch.admitted_database(entry).map(|database| engine.begin_admitted(database));
+            let admitted = entry.admitted_database.map(|database| engine.begin_admitted(database));
             let has_failed = execute_on(engine, batch.plain_request(entry), &request, self.now, self.counters, scratch);
             admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
             let Some(has_failed) = has_failed else { break };

@@ -30,6 +30,7 @@ pub(crate) mod identity;
 pub(super) mod long_request;
 pub(super) mod mget;
 pub(crate) mod monitor;
+pub(super) mod mset;
 mod multi_core;
 pub(crate) mod pipeline_order;
 pub(crate) mod pubsub;
@@ -323,8 +324,9 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
         },
         _ => false,
     };
-    // A command whose first keys are staged continues: the pause would split it in two.
-    client.paused = !client.replies.is_midway && ((writes && context.pause != Pause::No) || context.pause == Pause::All);
+    // In a ring, the first keys of a command are sent already, and the pause would split it in two.
+    let has_begun = client.replies.is_midway && context.shard.cluster.is_some();
+    client.paused = !has_begun && ((writes && context.pause != Pause::No) || context.pause == Pause::All);
     client.control_pending |= client.paused;
     client.paused
 }

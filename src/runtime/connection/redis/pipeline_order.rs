@@ -14,9 +14,10 @@
 //! Lives here: which requests are staged or wait, and which staged ones are ready. Not here: submitting and executing them
 //! (`sequencer`).
 
+use super::mset;
 use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::txn::mset_sender;
-use crate::command::{Call, Command, Control, Verb};
+use crate::command::{Call, Command, Control, Error, Verb};
 use crate::engine::{Engine, Statistics, is_wide};
 use crate::key::{Key, KeyBuffer};
 use crate::limits;
@@ -41,6 +42,8 @@ pub(crate) struct Staging {
     command_start: usize,
     /// The bytes that the other values of an incomplete `MGET` may have, if they are counted.
     read_bytes_left: Option<usize>,
+    /// The reason why the further pairs of the current `MSET` are not stored.
+    pub(super) refusal: Option<Error>,
     /// This connection's share of `Context::held_bytes`.
     held_bytes: usize,
 }
@@ -72,6 +75,11 @@ impl Staging {
         self.batch.as_ref().is_some_and(|batch| batch.entries().is_empty())
     }
 
+    /// The keys of the command that was staged last.
+    pub(super) fn last_command(&mut self) -> &mut [Entry] {
+        self.batch.as_mut().map_or(&mut [], |batch| &mut batch.entries_mut()[self.command_start..])
+    }
+
     fn count_held(&mut self, context: &Context) {
         let bytes = self.batch.as_ref().map_or(0, Batch::bytes);
         context.held_bytes.update(|total| total + bytes - std::mem::replace(&mut self.held_bytes, bytes));
@@ -91,6 +99,7 @@ pub(in crate::runtime::connection) fn applies(
     let is_apart = meets_upstream(&context.shard.engine);
     if is_apart {
         client.replies.is_midway = false;
+        mset::forget_refusal(client);
     }
     !is_apart
 }
@@ -112,6 +121,7 @@ pub(in crate::runtime::connection) fn must_stage(
 ) -> bool {
     let (sequencer, core) = (&context.mesh.sequencer, core_at(place, context));
     client.replies.awaited_keys_count() > 0
+        || mset::has_refusal(client)
         || matches!(head, Head::Resp(head) if head.has_more() && begins_whole(*head, context))
         || (sequencer.is_pending(core) && (sequencer.has_pending_writes(core) || !is_read()))
 }
@@ -178,10 +188,12 @@ pub(in crate::runtime::connection) fn stage(
     (command, framing): (&Command<'_>, &Framing<'_>),
     context: &mut Context,
 ) -> Outcome {
-    if goes_alone(client, &command.verb, context) {
+    let is_store = matches!(command.verb, Verb::Store(_));
+    if goes_alone(client, &command.verb, context) || (is_store && mset::must_wait(client, &framing.head, context)) {
         client.replies.bar();
         return Outcome::Blocked;
     }
+    mset::check_pair(client, command, &framing.head, context);
     let push = |batch: &mut Batch, core, ticket| batch.push(core, ticket, command, framing);
     stage_with(client, requester, place, &framing.head, dispatch::sent(command, framing, context), context, push);
     charge_read(client, place, &command.key, &framing.head, context);
@@ -197,10 +209,15 @@ pub(in crate::runtime::connection) fn stage_plain(
     request: &fast_path::Request<'_>,
     key: &Key<'_>,
     context: &mut Context,
-) {
+) -> Outcome {
+    if request.set.is_some() && mset::must_wait(client, &request.framing.head, context) {
+        client.replies.bar();
+        return Outcome::Blocked;
+    }
     let push = |batch: &mut Batch, core, ticket| batch.push_plain(core, ticket, request, key);
     stage_with(client, requester, place, &request.framing.head, dispatch::sent_plain(request, key, context), context, push);
     charge_read(client, place, key, &request.framing.head, context);
+    Outcome::Done
 }
 
 #[inline(always)]
@@ -223,10 +240,15 @@ fn stage_with(
     push(batch, core, ticket);
     let has_more = matches!(*head, Head::Resp(head) if head.has_more() && (was_midway || begins_whole(head, context)));
     let is_long = batch.bytes() >= limits::OUTPUT_TURN_BYTES_MAX;
-    client.replies.is_midway = has_more && !(is_long && batch.bytes() >= command_bytes_max(context));
+    let is_refused = staging.refusal.is_some();
+    client.replies.is_midway = has_more && !is_refused && !(is_long && batch.bytes() >= command_bytes_max(context));
+    let ends_pairs = !client.replies.is_midway && (was_midway || has_more || is_refused) && batch.ends_with_store();
     client.replies.push_waiting(Some(sent), head.part());
     if is_long {
         client.replies.bar();
+    }
+    if ends_pairs {
+        mset::admit(client, head, context);
     }
     if !client.replies.is_midway && head.part().is_some() && context.mesh.shared.services.scripts.runs.has_busy() {
         refuse_if_busy(client, context);
@@ -254,7 +276,7 @@ fn refuse_if_busy(client: &mut ClientState, context: &mut Context) {
 }
 
 /// Removes the last staged command from the batch and answers it, if `is_reason` holds for one of its keys. Returns whether it did.
-fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> bool, answer: &[u8]) -> bool {
+pub(super) fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> bool, answer: &[u8]) -> bool {
     let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return false };
     let parts = &batch.entries()[*command_start..];
     let has_reason = parts.iter().any(is_reason);
@@ -266,8 +288,10 @@ fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> b
 }
 
 /// Marks the last staged request as a command of a transaction.
-pub(super) fn set_last_role(client: &mut ClientState, role: Role, transaction: u8) {
-    client.staging.iter_mut().flat_map(|staging| &mut staging.batch).for_each(|batch| batch.set_last_role(role, transaction));
+pub(super) fn set_last_role(client: &mut ClientState, role: Role, transaction: u8, database: u8) {
+    for entry in client.staging.iter_mut().flat_map(|staging| staging.last_command()) {
+        (entry.role, entry.transaction, entry.admitted_database) = (role, transaction, entry.writes.then_some(database));
+    }
 }
 
 /// Whether a command about the connection must wait for earlier commands on keys. Other clients see a subscription or a name at
@@ -306,9 +330,9 @@ fn core_at(place: Place, context: &Context) -> ShardId {
 }
 
 /// Finishes a receive of a client with staged requests. A command that cannot continue is released for submission as far as it has
-/// come, because it may be waiting for the replies to its own first keys, or for their memory.
+/// come, because it may be waiting for the replies to its own first keys, or for their memory. A paused one stays.
 pub(in crate::runtime::connection) fn end_receive(client: &mut ClientState, requester: &Requester<'_>, context: &mut Context) {
-    if client.replies.is_midway && (client.input.blocked || !preview::is_between_keys(&client.session)) {
+    if client.replies.is_midway && !client.paused && (client.input.blocked || !preview::is_between_keys(&client.session)) {
         client.replies.is_midway = false;
         context.turn().iter_mut().for_each(|turn| mset_sender::end(turn, requester.id));
     }

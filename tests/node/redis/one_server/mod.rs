@@ -20,6 +20,7 @@ use crate::disk::snapshots::tool;
 
 mod histories;
 mod messages;
+mod msets;
 mod multi_core;
 mod random_commands;
 mod same_answers;
@@ -91,7 +92,10 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
         client.ask(rest, "*2\r\n$1\r\na\r\n$1\r\na\r\n");
         let rest = begin(&mut client, &mset(2, "b"));
         other.ask("CLIENT PAUSE 60000 WRITE");
-        client.ask(rest, "+OK\r\n");
+        client.send(rest);
+        std::thread::sleep(Duration::from_millis(50));
+        assert_eq!(other.ask("MGET k0 k1; CLIENT UNPAUSE"), "a a; OK");
+        assert_eq!(client.line(), "+OK");
         assert_eq!(other.ask("MGET k0 k1"), "b b");
     }
 }

@@ -80,7 +80,7 @@ pub(in crate::runtime::connection) fn stage(
         } else {
             stage_call(client, requester, (call, words), framing, context);
         }
-        pipeline_order::set_last_role(client, part.role, number);
+        pipeline_order::set_last_role(client, part.role, number, call.database);
     }
     true
 }
