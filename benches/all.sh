@@ -8,7 +8,7 @@
 # A part that fails is named at the end, and the others go on. All parts take about 70 minutes, and need 20 GB below /var/tmp.
 set -uo pipefail
 here=$(dirname "$0")
-parts=(setups cores hot_keys crossing one_core first_request several_keys jobs other_clients collections misses flash epoll modes ring ring_size disk
+parts=(setups cores hot_keys crossing one_core first_request several_keys growth jobs other_clients collections misses flash epoll modes ring ring_size disk
     ordered long_answers transfer)
 short=(--rounds 3 --duration 1 --warm_up 0.1)
 address='-p {port} -m 1024 -l 127.0.0.1'
@@ -30,7 +30,11 @@ several_keys() {
     compare --protocol resp -- "pbcache -t 2 $address" "redis-server --port {port} --bind 127.0.0.1 --save ''" &&
         "$here/parts/several_keys.py" pbcache redis-server --rounds 3
 }
-jobs() { "$here/parts/jobs.py" pbcache redis-server --rounds 3 && "$here/parts/jobs.py" pbcache redis-server --rounds 5 --cores 4 --only BullMQ; }
+growth() { "$here/parts/growth.py" pbcache redis-server; }
+jobs() {
+    "$here/parts/jobs.py" pbcache redis-server --rounds 3 && "$here/parts/jobs.py" pbcache redis-server --rounds 5 --cores 4 --only BullMQ &&
+        "$here/parts/jobs.py" pbcache valkey-server --rounds 5 --cores 4 --log --only "BullMQ, eight workers"
+}
 other_clients() { "$here/parts/other_clients.py" --rounds 3 && "$here/parts/other_clients.py" --rounds 3 --cores 8; }
 collections() { "$here/collection_memory.py" --pbcache pbcache --elements 1000000 && "$here/parts/footprint.py" --pbcache pbcache; }
 misses() {

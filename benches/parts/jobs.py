@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Does one worker of BullMQ, Celery, Sidekiq or rq do as many jobs a second with pbcache as with redis-server?
+"""Does a worker of BullMQ, Celery, Sidekiq or rq do as many jobs a second with pbcache as with redis-server?
 
 A framework queues jobs that add a number, then its worker does them one at a time. The server runs on the first CPU and the framework
 on the last. Each round starts both servers anew, and they take turns in going first. `tests/run clients` installs the frameworks,
@@ -15,6 +15,7 @@ import statistics
 import subprocess
 import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from other_clients import CPUS, Layout, program_path, serve
@@ -38,6 +39,7 @@ def frameworks(packages: Path) -> list[Framework]:
     python = packages / "venv/bin/python"
     return [
         Framework("BullMQ", 3000, ["node", PROGRAMS / "bullmq.js"]),
+        Framework("BullMQ, eight workers", 6000, ["env", "WORKERS=8", "node", PROGRAMS / "bullmq.js"]),
         Framework("Celery", 700, [python, PROGRAMS / "python.py", "celery"]),
         Framework("Sidekiq", 8000, ["sidekiq", "--concurrency", "1", "--require", PROGRAMS / "sidekiq.rb"]),
         Framework("rq", 500, [python, PROGRAMS / "python.py", "rq"]),
@@ -46,7 +48,7 @@ def frameworks(packages: Path) -> list[Framework]:
 
 def measure(framework: Framework, server_command: list[str], packages: Path) -> Figures:
     jobs = framework.jobs
-    with serve(Layout.of(1), server_command[0], *server_command) as server:
+    with TemporaryDirectory() as folder, serve(Layout.of(1), server_command[0], *(word.format(folder) for word in server_command)) as server:
         settings = {"PORT": str(server.port), "JOBS": str(jobs), "NODE_PATH": str(packages / "npm/node_modules")}
         line = ["taskset", "--cpu-list", str(CPUS[-1]), *framework.command]
         before_ns = server.cpu_ns()
@@ -72,7 +74,8 @@ def main() -> None:
     parser.add_argument("redis", type=program_path)
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="COUNT", help="default: 5")
     parser.add_argument("--cores", type=int, choices=range(1, 129), default=1, metavar="COUNT", help="of pbcache; default: 1")
-    parser.add_argument("--only", metavar="FRAMEWORK", help="default: all four")
+    parser.add_argument("--log", action="store_true", help="both servers keep a log, and sync it every second")
+    parser.add_argument("--only", metavar="FRAMEWORK", help="default: all")
     parser.add_argument("--packages", type=Path, default=ROOT / "target/clients", metavar="FOLDER", help="default: target/clients")
     options = parser.parse_args()
     packages = options.packages.resolve()
@@ -85,6 +88,9 @@ def main() -> None:
         [options.pbcache, *f"--ip 127.0.0.1 --cores {options.cores} --memory_size 256 --admin_port 0 --disable_tuning_hint".split()],
         [options.redis, "--bind", "127.0.0.1", "--save", ""],
     ]
+    if options.log:
+        servers[0] += ["--data_dir", "{}", "--durability", "everysec"]
+        servers[1] += ["--dir", "{}", "--appendonly", "yes"]
 
     print("| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|")
     for framework in chosen:

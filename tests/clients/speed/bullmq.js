@@ -7,13 +7,14 @@ const connection = { host: "127.0.0.1", port: Number(process.env.PORT) };
 async function main() {
   const queue = new Queue("numbers", { connection });
   for (let number = 1; number <= count; number += 1) await queue.add("add", number, { removeOnComplete: 100 });
-  let [begin, sum] = [0, 0];
+  let [begin, sum, done] = [0, 0, 0];
   async function add(job) {
     begin ||= performance.now();
     sum += job.data;
-    if (job.data === count) process.stdout.write(`${(performance.now() - begin) / 1000} ${sum}\n`, () => process.exit(0));
+    done += 1;
+    if (done === count) process.stdout.write(`${(performance.now() - begin) / 1000} ${sum}\n`, () => process.exit(0));
   }
-  new Worker("numbers", add, { connection });
+  for (let worker = 0; worker < Number(process.env.WORKERS ?? 1); worker += 1) new Worker("numbers", add, { connection });
 }
 
 main();

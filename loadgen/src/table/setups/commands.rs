@@ -231,7 +231,8 @@ impl Pipeline {
         let mut rest = self.connection.input();
         while let Some(reply) = first_reply(rest)? {
             let step = &self.steps[self.replies_count % self.steps.len()];
-            if reply.has_nil || !reply.bytes.starts_with(step.reply.as_bytes()) || !self.is_waiting() {
+            let is_missing = reply.has_nil && step.reply != ANY_ARRAY;
+            if is_missing || !reply.bytes.starts_with(step.reply.as_bytes()) || !self.is_waiting() {
                 return Err(format!("{} is answered with {}", step.command, reply.bytes.escape_ascii()));
             }
             self.replies_count += 1;
@@ -345,6 +346,8 @@ fn silence() -> String {
     format!("no reply came in {} s", REPLY_TIMEOUT.as_secs())
 }
 
+/// The expected reply that a null array matches too.
+pub const ANY_ARRAY: &str = "*";
 pub const SLOTS_COUNT: u16 = 16_384;
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const DIGITS_COUNT: usize = 12;

@@ -4,7 +4,7 @@
 
 use setups::{BARE, CACHE, CLUSTER_MEASURED, LOOK_ASIDE, MIXED, POOL, POOL_8_CORES, REDIS_LOAD, STORE, Setup};
 
-use super::commands::{Commands, Step};
+use super::commands::{ANY_ARRAY, Commands, Step};
 use crate::options::SetupsOptions;
 use crate::work::Work;
 use crate::work::keys::{Distribution, KeySpace};
@@ -49,7 +49,7 @@ pub fn rows(options: &SetupsOptions) -> Result<Vec<Row>, String> {
     let beside_valkey = |setup, commands| cost(setup, Load::Redis(commands), System::Valkey(setup));
 
     let mut rows = vec![beside_memcached(bare, Load::GetAndSet), beside_memcached(cache, Load::LookAside)];
-    let store_loads = [&SET, &SET_EX, &HSET, &HGETALL, &MULTI, &SCRIPT, &QUEUE, &SET_IN_DATABASE_1];
+    let store_loads = [&SET, &SET_EX, &HSET, &HGETALL, &MULTI, &WATCH, &SCRIPT, &QUEUE, &SET_IN_DATABASE_1];
     rows.extend(store_loads.map(|commands| beside_valkey(store, commands)));
     rows.push(cost(mixed, Load::LookAside, System::Pbcache(Setup { cores: mixed.cores, ..cache })));
     rows.extend([&SET_EX, &MULTI, &QUEUE].map(|commands| cost(mixed, Load::Redis(commands), System::Pbcache(store))));
@@ -177,6 +177,18 @@ const MULTI: Commands = Commands {
         queued(INCR.command),
         queued("EXPIRE counter:# 600"),
         Step { command: "EXEC", reply: "*5\r\n" },
+    ]],
+    ..SET
+};
+/// The reply to `EXEC` is a null if another client has written the key meanwhile.
+const WATCH: Commands = Commands {
+    name: "WATCH with EXEC",
+    connections: &[&[
+        Step { command: "WATCH key:#", reply: "+OK" },
+        Step { command: "GET key:#", reply: "$" },
+        BEGIN,
+        queued(SET_KEY.command),
+        Step { command: "EXEC", reply: ANY_ARRAY },
     ]],
     ..SET
 };
