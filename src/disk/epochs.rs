@@ -5,13 +5,14 @@
 //!   core 1:  |   7 | c 8 | e               0 in place of an epoch ends the series: all records of that log count then
 //!   core 2:  |   7 |                       a log without changes may skip an epoch
 //!
-//!   record:  | epoch 8 | the oldest file that the log needs if it ends here 8 | the sum of each log's last epoch 8 |
+//!   record:  | epoch 8 | the oldest file that the log needs if it ends here 8 | the sum of each log's last epoch 8 | confirmed epoch 8 |
 //! ```
 //!
 //! Rule 1: within a *series* of consecutive epochs, a write is durable only when its epoch is durable in all logs that have it.
 //! Rule 2: that also holds for the records that cleaning has moved, and their old file counts until then.
 //! Rule 3: an epoch is *complete* if the logs' last epochs up to it have its sum: 8 + 8 + 7 above. A lost end makes the sum too low.
-//! Rule 4: if no epoch is complete, each log counts to its end. So a log may leave the series whenever it must.
+//! Rule 4: recovery never goes back before an epoch that a record confirms as durable. An idle log may have lost an old end to damage.
+//! Rule 5: if no such epoch is complete, each log counts to its end. So a log may leave the series whenever it must.
 //!
 //! Lives here: one log's series, and the search for the common epoch. Not here: when an epoch ends (`runtime::core::disk::epochs`).
 //! After Silo's epochs (Tu et al., SOSP 2013).
@@ -65,6 +66,8 @@ pub(crate) struct Epoch {
     pub number: u64,
     /// The sum over all logs of the last epoch that each has not skipped.
     pub sum: u64,
+    /// The last epoch that is durable in all logs; 0 for none.
+    pub confirmed: u64,
 }
 
 /// When a log wants its epoch to end.
@@ -156,6 +159,7 @@ pub(crate) struct EpochEnd {
     pub epoch: u64,
     /// See [`Epoch::sum`]. Before format 5 there is none, and no log skips an epoch.
     pub sum: Option<u64>,
+    pub confirmed: u64,
     pub end: End,
     /// The sequence of the log's last file.
     pub last_file: u64,
@@ -167,11 +171,12 @@ struct Written {
     epoch: u64,
     oldest: u64,
     sum: Option<u64>,
+    confirmed: u64,
 }
 
 impl Written {
     fn decode(mut fields: Fields<'_>) -> Option<Self> {
-        Some(Self { epoch: fields.u64()?, oldest: fields.u64()?, sum: fields.u64() })
+        Some(Self { epoch: fields.u64()?, oldest: fields.u64()?, sum: fields.u64(), confirmed: fields.u64().unwrap_or(0) })
     }
 }
 
@@ -195,7 +200,13 @@ pub(super) fn read(layout: &Layout, torn_frame: u64, known: End, source: &mut dy
             next = found.header.number + 1;
             let last = last.filter(|mark| mark.epoch > 0 && mark.oldest >= first_file && (known.0..=end).contains(&next));
             let last_file = layout.last_file();
-            of_file.extend(last.map(|Written { epoch, sum, .. }| EpochEnd { epoch, sum, end: End(next), last_file }));
+            of_file.extend(last.map(|Written { epoch, sum, confirmed, .. }| EpochEnd {
+                epoch,
+                sum,
+                confirmed,
+                end: End(next),
+                last_file,
+            }));
         }
         epochs.extend(of_file.into_iter().rev());
         (end, read_bytes) = (end.min(file.head.first_frame), read_bytes + scanner.offset());
@@ -208,7 +219,8 @@ pub(super) fn read(layout: &Layout, torn_frame: u64, known: End, source: &mut dy
 
 /// Finds the cut of each log at the newest complete epoch; `None` if there is none. Each log's epochs are given newest first.
 pub(crate) fn common_ends(logs: &[Vec<EpochEnd>]) -> Option<Vec<EpochEnd>> {
-    let mut candidates: Vec<&EpochEnd> = logs.iter().flatten().collect();
+    let confirmed = logs.iter().flatten().map(|ended| ended.confirmed).max()?;
+    let mut candidates: Vec<&EpochEnd> = logs.iter().flatten().filter(|ended| ended.epoch >= confirmed).collect();
     candidates.sort_unstable_by_key(|ended| Reverse(ended.epoch));
     candidates.dedup_by_key(|ended| ended.epoch);
     candidates.into_iter().find_map(|&EpochEnd { epoch, sum, .. }| {
@@ -233,7 +245,7 @@ mod tests {
     use crate::random::Random;
 
     fn ended(epoch: u64, sum: Option<u64>) -> EpochEnd {
-        EpochEnd { epoch, sum, end: End(epoch), last_file: 1 }
+        EpochEnd { epoch, sum, confirmed: 0, end: End(epoch), last_file: 1 }
     }
 
     fn cut(logs: &[Vec<EpochEnd>]) -> Option<Vec<u64>> {
@@ -258,6 +270,15 @@ mod tests {
             let complete = logs.iter_mut().filter_map(lose).min().unwrap_or(13) as usize - 1;
             assert_eq!(cut(&logs), (complete > 0).then(|| history[complete].to_vec()), "seed {seed}");
         }
+    }
+
+    #[test]
+    fn damage_at_the_end_of_an_idle_log_cuts_no_other_log() {
+        // The second log has lost the end of epoch 2, and has skipped the later ones.
+        let logs = |confirmed| {
+            [vec![EpochEnd { confirmed, ..ended(4, Some(6)) }, ended(3, Some(5)), ended(1, Some(2))], vec![ended(1, Some(2))]]
+        };
+        assert_eq!([cut(&logs(1)), cut(&logs(2))], [Some(vec![1, 1]), None]);
     }
 
     #[test]

@@ -115,6 +115,7 @@ impl Framer {
         record::open(EPOCH, epoch.number, &mut self.open);
         self.open.put(&oldest.to_le_bytes());
         self.open.put(&epoch.sum.to_le_bytes());
+        self.open.put(&epoch.confirmed.to_le_bytes());
         record::close(start, &mut self.open);
     }
 

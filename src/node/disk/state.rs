@@ -177,7 +177,7 @@ impl Generation {
         Ok((files, reader))
     }
 
-    /// The same logs, which `open` ends with the last epoch that all have.
+    /// The same logs, which `open` ends with the last complete epoch.
     pub fn cut_at_epoch(self, data_dir: &Path) -> Self {
         let ends = common_ends(&self.read_epochs(data_dir));
         let cut = |ended: EpochEnd| Cut { file: ended.last_file, frames: ended.end.0 };

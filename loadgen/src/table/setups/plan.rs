@@ -16,7 +16,7 @@ pub struct Row {
     pub question: Question,
 }
 
-#[allow(clippy::large_enum_variant)] // there are twenty rows
+#[allow(clippy::large_enum_variant)] // there are few rows
 pub enum Question {
     /// The peer's CPU time per request over ours.
     Cost { load: Load, peer: System },

@@ -135,11 +135,11 @@ impl Epochs {
 
     /// Records that these cores end the next epoch, and that the others skip it.
     fn advance(&self, joining: CoreSet) -> Epoch {
-        let number = self.last.load(Relaxed) + 1;
+        let (number, confirmed) = (self.last.load(Relaxed) + 1, self.confirmed().unwrap_or(0));
         joining.members().for_each(|core| self.logs[core].joined.store(number, Release));
         self.running_count.store(joining.count(), Relaxed);
         self.last.store(number, Release);
-        Epoch { number, sum: self.logs.iter().map(|log| log.joined.load(Relaxed)).sum() }
+        Epoch { number, sum: self.logs.iter().map(|log| log.joined.load(Relaxed)).sum(), confirmed }
     }
 }
 

@@ -548,8 +548,8 @@ fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
         for number in 3 * round..3 * round + 3 {
             assert!(client.ask(&format!("SET k{number} 1; WAITAOF 1 0 0")).ends_with("1 0"));
         }
-        // The format: length 24, kind 11, epoch 1, the oldest file, and the lowest byte of the sum for four logs.
-        let mark = b"\x18\0\0\x0b\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x04";
+        // The format: length 32, kind 11, epoch 1, the oldest file, the sum for four logs, and no confirmed epoch.
+        let mark = b"\x20\0\0\x0b\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
         let has_mark = |path: &_| fs::read(path).unwrap().windows(mark.len()).any(|bytes| bytes == mark);
         assert!(round > 0 || site.paths("log", "").iter().any(has_mark));
     }
