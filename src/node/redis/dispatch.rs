@@ -20,7 +20,7 @@ use crate::call::builtin::query::{Keyspace, Query, Script};
 use crate::command::Reply;
 use crate::engine::DISK_FAILED;
 use crate::node::control::{Response, reply_to};
-use crate::node::state::NodeState;
+use crate::node::state::{NodeState, Refused};
 use crate::node::users::{Editor, acl};
 use crate::observe::slow::SlowCall;
 use crate::runtime::connection::redis::identity::REDIS_VERSION;
@@ -212,7 +212,11 @@ fn execute(
         }
         Query::FlushAll => {
             allow(node, Keyspace::FlushDb)?;
-            node.flush(Exptime::NEVER).map_err(|refused| format!("ERR {}", refused.line()))?;
+            node.flush(Exptime::NEVER).map_err(|refused| match refused {
+                // Clients know this error by its own code.
+                Refused::Unsaved => refused.line().into(),
+                _ => format!("ERR {}", refused.line()),
+            })?;
             answer.ok();
         }
         Query::Script(query) => server::scripts::answer(&redis.keyspace, query, &words[2..], answer)?,
