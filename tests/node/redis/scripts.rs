@@ -159,6 +159,8 @@ fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
         assert!(other.ask(&command).starts_with("BUSY"), "{command}");
         let answers = other.ask(&format!("{command}; GET {free}"));
         assert!(answers.starts_with("BUSY") && answers.ends_with("; 2"), "{command}: {answers}");
+        other.send(&format!("CLIENT REPLY OFF; {command}; CLIENT REPLY ON; GET {free}"));
+        assert_eq!([other.answer(), other.answer()], ["OK", "2"], "{command} without a reply");
     }
     assert_eq!(post(port, "actions/kill_scripts", &serde_json::json!({})).status, 200);
     assert!(runner.answer().contains("executed in part"));

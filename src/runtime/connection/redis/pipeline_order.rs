@@ -231,6 +231,7 @@ fn stage_with(
     push: impl FnOnce(&mut Batch, ShardId, Ticket),
 ) {
     let (core, ticket) = (core_at(place, context), client.next_ticket(requester));
+    let is_part = head.part().is_some() || is_among_parts(client, head);
     let staging = client.staging.get_or_insert_default();
     let batch = staging.batch.get_or_insert_with(|| context.mesh.sequencer.open(requester.id));
     let was_midway = client.replies.is_midway;
@@ -242,7 +243,7 @@ fn stage_with(
     let is_long = batch.bytes() >= limits::OUTPUT_TURN_BYTES_MAX;
     let is_refused = staging.refusal.is_some();
     client.replies.is_midway = has_more && !is_refused && !(is_long && batch.bytes() >= command_bytes_max(context));
-    let ends_pairs = !client.replies.is_midway && (was_midway || has_more || is_refused) && batch.ends_with_store();
+    let ends_pairs = !client.replies.is_midway && (is_part || is_refused) && batch.ends_with_store();
     client.replies.push_waiting(Some(sent), head.part());
     if is_long {
         client.replies.bar();
@@ -250,8 +251,8 @@ fn stage_with(
     if ends_pairs {
         mset::admit(client, head, context);
     }
-    if !client.replies.is_midway && head.part().is_some() && context.mesh.shared.services.scripts.runs.has_busy() {
-        refuse_if_busy(client, context);
+    if !client.replies.is_midway && is_part && context.mesh.shared.services.scripts.runs.has_busy() {
+        refuse_if_busy(client, head, context);
     }
     match place {
         Place::Here => client.steering.1 = 0,
@@ -263,14 +264,15 @@ fn stage_with(
 
 /// Whether a request is one of several keys of a command that has a single reply.
 pub(in crate::runtime::connection) fn is_among_parts(client: &ClientState, head: &Head) -> bool {
-    head.part().is_some_and(|part| !part.last || client.replies.is_midway)
+    matches!(head, Head::Resp(head) if !head.is_of_array() && (head.has_more() || client.replies.is_midway))
 }
 
 /// Rejects all keys of the command that was just staged, if a long script occupies the core of any of them.
 #[cold]
-fn refuse_if_busy(client: &mut ClientState, context: &mut Context) {
+fn refuse_if_busy(client: &mut ClientState, head: &Head, context: &mut Context) {
     let runs = &context.mesh.shared.services.scripts.runs;
-    if withdraw_command_if(client, |part| runs.is_busy(part.core.0), format!("-{BUSY}\r\n").as_bytes()) {
+    let answer = if head.is_muted() { String::new() } else { format!("-{BUSY}\r\n") };
+    if withdraw_command_if(client, |part| runs.is_busy(part.core.0), answer.as_bytes()) {
         context.commands.count_error(BUSY.as_bytes());
     }
 }
