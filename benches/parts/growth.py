@@ -5,7 +5,7 @@ Both servers have a log. Each holds one key of every type with `--size` elements
 at ten times the size. One client repeats each case, one request at a time. A case undoes its own writes.
 
 Unit: the server's CPU time at the large size over that at the small one. Prints the cases that grow by over half with pbcache
-alone, and the commands on keys that have no case. Takes about three minutes. Would change our mind: any such case.
+alone, and the commands on keys that have no case. Takes about two minutes. Would change our mind: any such case.
 """
 
 import argparse
