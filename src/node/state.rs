@@ -86,6 +86,12 @@ impl Refused {
             Self::LimitOutOfBounds => "MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust",
         }
     }
+
+    /// The error for a Redis client.
+    pub fn redis_line(self) -> String {
+        // Clients know the refusal of an upstream by its own code.
+        if self == Self::Unsaved { self.line().into() } else { format!("ERR {}", self.line()) }
+    }
 }
 
 impl From<Result<(), Refused>> for Response {

@@ -291,6 +291,13 @@ impl Engine {
         Reply::Item(Item { won: true, token_sent: false, fetched: false, ..self.item(self.index.slot(place), now.seconds()) })
     }
 
+    /// As `set_expiry`, with the milliseconds of `typing`. The record must have a type field if those are not 0.
+    pub(in crate::engine) fn set_deadline(&mut self, found: Found, expiry: Expiry, typing: Typing, now: Timestamp) -> Location {
+        let location = self.set_expiry(found, expiry, now.seconds());
+        item::set_early(self.log.record_mut(location), typing.early_ms);
+        location
+    }
+
     /// Sets the expiry of an item, and moves it to its TTL group if that is cheap. Returns its location afterwards.
     pub(in crate::engine) fn set_expiry(&mut self, found: Found, expiry: Expiry, now: Seconds) -> Location {
         self.counts.set_expiry(self.log.record(found.location), expiry);

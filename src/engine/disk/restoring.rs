@@ -16,6 +16,7 @@ use crate::command::{Replica, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
 use crate::engine::flash::Stub;
 use crate::engine::replication::VERSION_END;
+use crate::engine::replication::deltas::patches::Base;
 use crate::engine::store::index::Slot;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Cursor, Engine, Merge};
@@ -237,9 +238,7 @@ impl Engine {
     /// Expires an item that the replay has kept past its expiry. The log gets an entry, or each later replay would keep it too.
     pub(crate) fn end_prolonged(&mut self, key: &Key<'_>, version: Version) {
         let (hash, now) = (self.index.hash(key), self.now.seconds());
-        if let Some(found) =
-            self.find(hash, key.bytes, now).filter(|found| self.log.record(found.location).version() == version)
-        {
+        if let Some(found) = self.find_base(Base { key: key.bytes, hash, version }, self.now) {
             self.set_expiry(found, Expiry(now.0), now);
             self.find(hash, key.bytes, now);
             self.journal.enter_loss(key.bytes, hash);
@@ -247,8 +246,8 @@ impl Engine {
     }
 
     fn structure_at(&mut self, key: &Key<'_>, version: Version) -> Option<Found> {
-        let found = self.find(self.index.hash(key), key.bytes, self.now.seconds())?;
-        (self.log.record(found.location).version() == version && self.log.is_large(found.location)).then_some(found)
+        let base = Base { key: key.bytes, hash: self.index.hash(key), version };
+        self.find_base(base, self.now).filter(|found| self.log.is_large(found.location))
     }
 
     /// Commands check the length of structures only once there is a long one.

@@ -104,8 +104,7 @@ impl Engine {
 
     #[inline(never)]
     fn enter_restamp(&mut self, location: Location, version: Version, changes: Option<&[u8]>) {
-        let is_extended = self.log.record(location).is_extended();
-        let (hash, copy) = (self.hash_at(location), is_extended.then(|| self.log.copy_name(location)).flatten());
+        let (hash, copy) = (self.hash_at(location), self.log.copy_name(location));
         if copy.is_some() {
             self.follow(location, hash, version, changes);
         }

@@ -412,8 +412,7 @@ impl Engine {
     /// Whether to refuse a command that may add data to a database or node that is above its bound and cannot evict. The check is
     /// needed because the growth of a long structure is measured only after the command.
     pub(in crate::engine) fn keeps_no_more(&mut self, call: Call, now: Timestamp) -> bool {
-        self.is_above_bound(call.database)
-            && self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
+        self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
             && self.refuses_growth(call.database, now)
     }
 

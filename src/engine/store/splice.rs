@@ -44,7 +44,7 @@ impl Engine {
     #[inline(never)]
     fn overwrite_long(&mut self, old: &Located, at: usize, bytes: &[u8], now: Timestamp) -> bool {
         let location = old.found.location;
-        let is_announced = self.announce_patch(location, old.hash, at, Value::Bytes(bytes));
+        let is_announced = self.announce_patch(location, old.hash, at, Value::Bytes(bytes), false);
         let mut is_done = self.log.overwrite(location, at, bytes);
         if is_done {
             self.renew(location, now);

@@ -212,11 +212,7 @@ fn execute(
         }
         Query::FlushAll => {
             allow(node, Keyspace::FlushDb)?;
-            node.flush(Exptime::NEVER).map_err(|refused| match refused {
-                // Clients know this error by its own code.
-                Refused::Unsaved => refused.line().into(),
-                _ => format!("ERR {}", refused.line()),
-            })?;
+            node.flush(Exptime::NEVER).map_err(Refused::redis_line)?;
             answer.ok();
         }
         Query::Script(query) => server::scripts::answer(&redis.keyspace, query, &words[2..], answer)?,

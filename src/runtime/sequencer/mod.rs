@@ -49,7 +49,7 @@ use crate::time::Monotonic;
 pub(crate) struct Sequencer {
     /// Per core.
     signals: Box<[Signals]>,
-    /// Per core. Locked a few times in a turn that has batches, and only to move pointers.
+    /// Per core. Locked a few times in a turn that has batches, and only to move pointers, or for an epoch's small tasks.
     queues: Mutex<Box<[Queues]>>,
     /// Read from the check of a submission until it is in the queues. Each reader locks only its own shard.
     claims: ShardedLock<Claims>,

@@ -459,8 +459,7 @@ impl Here<'_> {
             }
             if (record.typing().kind, record.client_flags()) == (kind, client_flags) && changes.is_some() {
                 // Only the expiry differs. A new record would make the disk log record the whole structure.
-                let location = self.engine.set_expiry(found, expiry, self.now.seconds());
-                item::set_early(self.engine.log.record_mut(location), typing.early_ms);
+                let location = self.engine.set_deadline(found, expiry, typing, self.now);
                 self.engine.renew_changed(location, changes, self.now);
                 return Ok(());
             }
@@ -725,8 +724,7 @@ impl Keys for Here<'_> {
         let (expiry, typing) = Typing::ending(record.typing().kind, deadline);
         let has_room = typing.early_ms == 0 || record.typing() != Typing::default();
         if has_room {
-            let location = self.engine.set_expiry(found, expiry, self.now.seconds());
-            item::set_early(self.engine.log.record_mut(location), typing.early_ms);
+            let location = self.engine.set_deadline(found, expiry, typing, self.now);
             self.engine.with_expiry_patch(location, |engine| engine.renew(location, self.now));
             self.engine.capture_expiry(key.bytes);
             return Ok(true);

@@ -209,11 +209,9 @@ impl Engine {
 
     /// Gives a structure that was changed in place the version and the expiry that came with the changes.
     fn restamp_structure(&mut self, found: Found, incoming: &Replica<'_>, now: Timestamp) {
-        let (seconds, mut location) = (now.seconds(), found.location);
-        let record = self.log.record(location);
+        let (record, mut location) = (self.log.record(found.location), found.location);
         if (record.expiry(), record.typing()) != (incoming.expiry, incoming.typing) {
-            location = self.set_expiry(found, incoming.expiry, seconds);
-            item::set_early(self.log.record_mut(location), incoming.typing.early_ms);
+            location = self.set_deadline(found, incoming.expiry, incoming.typing, now);
         }
         self.restamp(location, incoming.version, now);
         self.observe(incoming.version);

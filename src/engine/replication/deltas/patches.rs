@@ -13,7 +13,6 @@
 use crate::call::Kind;
 use crate::command::{Replica, Typing, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
-use crate::engine::store::item;
 use crate::engine::store::segment::Location;
 use crate::engine::store::splice::has_meta_marks;
 use crate::engine::store::write::{Source, Write};
@@ -34,7 +33,7 @@ pub(in crate::engine) struct Announced {
     pub moves_expiry: bool,
 }
 
-/// A stored string, by its key, its hash in the index and its current version.
+/// A stored item, by its key, its hash in the index and its current version.
 #[derive(Clone, Copy)]
 pub(in crate::engine) struct Base<'k> {
     pub key: &'k [u8],
@@ -51,7 +50,14 @@ impl Engine {
     /// Announces that the next write puts `bytes` at an offset of the string at `location`. False if the
     /// write is not recorded as a patch.
     #[cold]
-    pub(in crate::engine) fn announce_patch(&mut self, location: Location, hash: u64, at: usize, bytes: Value<'_>) -> bool {
+    pub(in crate::engine) fn announce_patch(
+        &mut self,
+        location: Location,
+        hash: u64,
+        at: usize,
+        bytes: Value<'_>,
+        moves_expiry: bool,
+    ) -> bool {
         let is_wanted = self.journal.chains.is_on || self.options.replication.is_some();
         let Some(length) = self.patchable_bytes(location).filter(|_| is_wanted && self.deltas.announced.is_none()) else {
             return false;
@@ -62,8 +68,7 @@ impl Engine {
         }
         let mut patches = [at.to_le_bytes(), count.to_le_bytes()].concat();
         bytes.each_slice(|slice| patches.extend_from_slice(slice));
-        self.deltas.announced =
-            Some(Announced { hash, base: self.log.record(location).version(), patches, moves_expiry: false });
+        self.deltas.announced = Some(Announced { hash, base: self.log.record(location).version(), patches, moves_expiry });
         true
     }
 
@@ -75,10 +80,7 @@ impl Engine {
         let is_alike = (record.client_flags(), record.typing().kind) == (write.client_flags, write.typing.kind);
         let is_plain = !write.stale && !write.token_sent && write.cas_override.is_none() && write.version.is_none();
         let moves_expiry = (record.expiry(), record.typing()) != (write.expiry, write.typing);
-        let is_announced =
-            is_alike && is_plain && self.announce_patch(location, write.hash, self.log.value(record).len(), tail);
-        self.deltas.announced.iter_mut().filter(|_| is_announced).for_each(|announced| announced.moves_expiry = moves_expiry);
-        is_announced
+        is_alike && is_plain && self.announce_patch(location, write.hash, self.log.value(record).len(), tail, moves_expiry)
     }
 
     /// Runs `renew`, which gives a new version to a record whose expiry was changed in place.
@@ -96,9 +98,7 @@ impl Engine {
     #[cold]
     fn announce_expiry(&mut self, location: Location) -> bool {
         let (hash, Some(length)) = (self.hash_at(location), self.patchable_bytes(location)) else { return false };
-        let is_announced = self.announce_patch(location, hash, length, Value::EMPTY);
-        self.deltas.announced.iter_mut().filter(|_| is_announced).for_each(|announced| announced.moves_expiry = true);
-        is_announced
+        self.announce_patch(location, hash, length, Value::EMPTY, true)
     }
 
     /// Ends the announced write. If it `is_done`, its patch becomes the delta of the last command.
@@ -159,11 +159,8 @@ impl Engine {
             && (has_type_field || change.typing.early_ms == 0)
             && each(patches).all(|Patch { at, bytes }| bytes.is_empty() || self.log.overwrite(found.location, at, bytes));
         let applied = if is_written {
-            let mut location = found.location;
-            if moves_expiry {
-                location = self.set_expiry(found, change.expiry, now.seconds());
-                item::set_early(self.log.record_mut(location), change.typing.early_ms);
-            }
+            let location =
+                if moves_expiry { self.set_deadline(found, change.expiry, change.typing, now) } else { found.location };
             self.note_restamp(location, version, None);
             self.restamp(location, version, now);
             self.observe(version);
@@ -207,7 +204,8 @@ impl Engine {
         Err(Refusal::Again)
     }
 
-    fn find_base(&mut self, base: Base<'_>, now: Timestamp) -> Option<Found> {
+    /// Finds an item, if it still has its version.
+    pub(in crate::engine) fn find_base(&mut self, base: Base<'_>, now: Timestamp) -> Option<Found> {
         self.find(base.hash, base.key, now.seconds()).filter(|found| self.log.record(found.location).version() == base.version)
     }
 }

@@ -190,8 +190,7 @@ pub(in crate::runtime::connection) fn stage(
 ) -> Outcome {
     let is_store = matches!(command.verb, Verb::Store(_));
     if goes_alone(client, &command.verb, context) || (is_store && mset::must_wait(client, &framing.head, context)) {
-        client.replies.bar();
-        return Outcome::Blocked;
+        return wait_for_replies(client);
     }
     mset::check_pair(client, command, &framing.head, context);
     let push = |batch: &mut Batch, core, ticket| batch.push(core, ticket, command, framing);
@@ -211,13 +210,18 @@ pub(in crate::runtime::connection) fn stage_plain(
     context: &mut Context,
 ) -> Outcome {
     if request.set.is_some() && mset::must_wait(client, &request.framing.head, context) {
-        client.replies.bar();
-        return Outcome::Blocked;
+        return wait_for_replies(client);
     }
     let push = |batch: &mut Batch, core, ticket| batch.push_plain(core, ticket, request, key);
     stage_with(client, requester, place, &request.framing.head, dispatch::sent_plain(request, key, context), context, push);
     charge_read(client, place, key, &request.framing.head, context);
     Outcome::Done
+}
+
+#[cold]
+fn wait_for_replies(client: &mut ClientState) -> Outcome {
+    client.replies.bar();
+    Outcome::Blocked
 }
 
 #[inline(always)]
