@@ -328,6 +328,11 @@ impl Entry {
         }
     }
 
+    /// Whether another key of the same command follows.
+    pub(super) fn has_more(&self) -> bool {
+        matches!(self.head, Head::Resp(head) if head.has_more())
+    }
+
     #[inline]
     fn range(&self) -> Range<usize> {
         self.start as usize..(self.start + self.total_bytes) as usize

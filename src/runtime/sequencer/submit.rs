@@ -11,14 +11,24 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Batch, Claims, Endpoint, Entry, Role, Sequencer, Use};
-use crate::engine::is_wide;
-use crate::limits;
+use crate::buffer::Buffer;
+use crate::call::scripts::BUSY;
+use crate::command::{Error, Reply};
+use crate::engine::{DISK_SLOW, is_wide};
+use crate::routing::Ticket;
 use crate::runtime::connection::Connection;
 use crate::runtime::connection::redis::pipeline_order::Staging;
 use crate::runtime::context::Context;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::CoreSet;
-use crate::runtime::mesh::record::Request;
+use crate::runtime::mesh::record::{ReplyBytes, Request};
+use crate::{limits, protocol};
+
+/// The reply to one key of a command that is not submitted.
+struct Refused {
+    ticket: Ticket,
+    reply: Buffer,
+}
 
 impl Core {
     /// Submits the requests that are ready. Returns whether there were any.
@@ -28,7 +38,7 @@ impl Core {
         self.context.mesh.sequencer.bound_spares(self.context.arena.limit_bytes());
         let (shared, mut any) = (self.context.mesh.sequencer.shared.clone(), false);
         let mut staged = std::mem::take(&mut self.context.mesh.sequencer.staged);
-        let claims = shared.claims();
+        let (claims, mut refused) = (shared.claims(), Vec::new());
         staged.retain(|&id| {
             let Some(connection) = self.connections.get_mut(id as usize) else { return false };
             if connection.drop_cut_command() {
@@ -46,7 +56,7 @@ impl Core {
                 self.to_flush.push(id);
                 any = true;
             }
-            any |= count > 0 && send(staging, count, has_unsynced, &claims, &mut self.context);
+            any |= count > 0 && send(staging, count, has_unsynced, &claims, &mut self.context, &mut refused);
             staging.batch.is_some()
         });
         let (endpoint, mut targets) = (&mut self.context.mesh.sequencer, CoreSet::default());
@@ -55,6 +65,7 @@ impl Core {
             shared.submit(endpoint.outgoing.drain(..).inspect(|batch| targets.insert(batch.target.0.into())));
         }
         drop(claims);
+        refused.into_iter().for_each(|Refused { ticket, reply }| self.place(ticket, ReplyBytes::Inline(&reply.bytes)));
         targets.remove(self.id().0.into());
         targets.members().for_each(|target| self.borrow_or_wake(target));
         any
@@ -82,7 +93,14 @@ impl Core {
 }
 
 /// Sends the first `count` requests of a connection on their way. False if they must wait. `has_unsynced`: earlier answers wait for a disk.
-fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims, context: &mut Context) -> bool {
+fn send(
+    staging: &mut Staging,
+    count: usize,
+    has_unsynced: bool,
+    claims: &Claims,
+    context: &mut Context,
+    refused: &mut Vec<Refused>,
+) -> bool {
     let Some(batch) = &staging.batch else { return false };
     let (ready, rest) = batch.entries().split_at(count);
     if context.shard.engine.holds_answers()
@@ -105,12 +123,11 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
             context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX
                 || (is_claimed && ready.iter().any(|entry| entry.role != Role::Alone))
         };
-        if is_overdue && waits_on() {
-            return false;
+        match is_overdue {
+            false => ready.iter().for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, false)),
+            true if waits_on() => return false,
+            true => send_overdue(batch, ready, claims, endpoint, refused),
         }
-        ready
-            .iter()
-            .for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, is_overdue && entry.role == Role::Alone));
     }
     let endpoint = &mut context.mesh.sequencer;
     let kept = (!rest.is_empty()).then(|| {
@@ -120,6 +137,28 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
     });
     staging.replace(kept, context).into_iter().for_each(|sent| context.mesh.sequencer.recycle(Use::Staged, sent));
     true
+}
+
+/// Sends requests that may wait no longer, and fail where they would have to. A write of several keys would fail in part, so it is
+/// refused here.
+#[cold]
+fn send_overdue(batch: &Batch, ready: &[Entry], claims: &Claims, endpoint: &mut Endpoint, refused: &mut Vec<Refused>) {
+    for command in ready.split_inclusive(|entry| !entry.has_more()) {
+        let refusal = match command {
+            [first, _, ..] if first.writes && has_claimed_key(batch, command, claims) => Some(BUSY),
+            [_, _, ..] if waits_for_disk(command, &endpoint.shared) => Some(DISK_SLOW),
+            _ => None,
+        };
+        for entry in command {
+            let Some(line) = refusal else {
+                outgoing(endpoint, entry).push_from(batch, entry, entry.role == Role::Alone);
+                continue;
+            };
+            let mut reply = Buffer::default();
+            protocol::encode(&batch.request(entry).framing, b"", &Reply::Error(Error::Line(line)), &mut reply);
+            refused.push(Refused { ticket: entry.ticket, reply });
+        }
+    }
 }
 
 /// Whether a crash could keep one of these writes without an earlier one of their connection, unless the logs have epochs.

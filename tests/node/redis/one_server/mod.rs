@@ -189,6 +189,21 @@ fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
     assert_eq!(waiting.ask("MGET k0 k7"), "w w");
 }
 
+/// Symptom: an `MSET` and a `DEL` that had waited 5 s for one key changed the others, and returned an error.
+#[test]
+#[ignore = "slow"]
+fn a_command_that_has_waited_too_long_for_one_key_changes_none() {
+    let server = start("--cores 4");
+    let [mut setting, mut deleting, mut other] = [(); 3].map(|()| connect(&server));
+    assert_eq!(other.ask("MSET a 1 b 1 c 1 d 1"), "OK");
+    let mut scripting = script_that_holds_a_key(&server);
+    setting.send(&mset(7, "w"));
+    deleting.send("DEL a b k0 c d");
+    assert!(setting.answer().starts_with("BUSY") && deleting.answer().starts_with("BUSY"));
+    assert_eq!([connect(&server).ask("PSUBSCRIBE go"), scripting.answer()], ["psubscribe go 1", "nil"]);
+    assert_eq!(other.ask(&format!("EXISTS{}; EXISTS a b c d", keys(7))), "1; 4");
+}
+
 /// Other clients saw a subscription or a name before the write in front of it, which was still on its way to the cores.
 #[test]
 fn a_subscription_and_a_name_wait_for_the_earlier_commands_of_their_pipeline() {
