@@ -26,8 +26,12 @@ pub(in crate::node::redis) fn is_possible(cores: &Cores) -> bool {
 /// Whether a command on the database with this id is fast enough for all Redis clients to wait for it.
 pub(in crate::node::redis) fn is_short(query: Keyspace, database: u8, cores: &Cores) -> bool {
     Census::take(cores).is_some_and(|census| {
-        let is_fence = query == Keyspace::FlushDb && census.tallies.keys().all(|place| *place == database);
-        is_fence || census.keys_count() <= WALKED_KEYS_MAX
+        let needs_no_walk = match query {
+            Keyspace::FlushDb => census.tallies.keys().all(|place| *place == database),
+            Keyspace::DbSize => census.suffices(),
+            _ => false,
+        };
+        needs_no_walk || census.keys_count() <= WALKED_KEYS_MAX
     })
 }
 

@@ -10,7 +10,7 @@ use support::mock_upstream::MockUpstream;
 use support::redis::Redis;
 use support::wait::until;
 
-use super::{connect, mset, start, start_with_shard_ports};
+use super::{connect, keys, mset, start, start_with_shard_ports};
 use crate::disk::folder::Site;
 
 /// Symptom: `FLUSHALL` left a part of an `MSET`, and `DBSIZE` counted one. Cause: they reached the cores one by one. Cure: the global lock.
@@ -41,6 +41,24 @@ fn expect_whole_flushes(options: &str) {
         counts
     });
     counts.iter().for_each(|count| assert!(count.ends_with("OK; 0") || count.ends_with("OK; 16"), "{count}"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_size_of_a_large_database_counts_all_keys_of_an_mset_or_none() {
+    let server = start("--cores 4");
+    let (mut writer, mut client) = (connect(&server), connect(&server));
+    let others: String = (0..25_000).map(|number| format!(" other{number} v")).collect();
+    assert_eq!(client.ask(&format!("MSET{others}")), "OK");
+    let change = vec![format!("{}; DEL{}", mset(16, "v"), keys(16)); 10].join("; ");
+    std::thread::scope(|scope| {
+        let counting =
+            scope.spawn(|| (0..300).map(|_| client.ask("DBSIZE")).find(|count| count != "25000" && count != "25016"));
+        while !counting.is_finished() {
+            writer.ask(&change);
+        }
+        assert_eq!(counting.join().unwrap(), None);
+    });
 }
 
 #[test]
