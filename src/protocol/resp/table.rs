@@ -213,6 +213,26 @@ const CODES: [u128; ROWS.len()] = {
     codes
 };
 
+/// Whether a row of the table has subcommands, without a search.
+#[inline]
+pub(super) fn has_subcommands(row: &'static Row) -> bool {
+    ARE_CONTAINERS[row_of(row) as usize]
+}
+
+/// By the place of a row. Its subcommands begin with its name and `|`.
+const ARE_CONTAINERS: [bool; ROWS.len()] = {
+    let (mut flags, mut pair) = ([false; ROWS.len()], 0);
+    while pair < ROWS.len() * ROWS.len() {
+        let (at, other) = (pair / ROWS.len(), pair % ROWS.len());
+        let (name, other) = (ROWS[at].name.as_bytes(), ROWS[other].name.as_bytes());
+        if let Some((front, [b'|', ..])) = other.split_at_checked(name.len()) {
+            flags[at] |= matches!(code_of(front), Some(code) if code == CODES[at]);
+        }
+        pair += 1;
+    }
+    flags
+};
+
 /// By the first letter, which lengths the names that begin with it have.
 const LENGTHS: [u32; 32] = {
     let (mut lengths, mut at) = ([0; 32], 0);
