@@ -68,6 +68,12 @@ impl Routes {
         self.cores_count
     }
 
+    /// The index of a key's core. A name that is no key fails in any engine.
+    #[inline]
+    pub(crate) fn core_of_key(&self, key: Option<crate::key::Key<'_>>) -> usize {
+        key.map_or(0, |key| self.core_of(key.hash).0.into())
+    }
+
     /// The core that owns `hash`: equal to `key::core_of(key::bucket_of(hash))`.
     #[inline]
     pub fn core_of(&self, hash: u64) -> ShardId {

@@ -10,13 +10,13 @@
 
 use crate::call::batch::{self, Batch, Runner};
 use crate::call::images::Images;
-use crate::call::words::with_words;
+use crate::call::words::{split_first, with_words};
 use crate::call::{Answer, Done, Kind, Protocol, Random, Registry};
 use crate::command::{Call, Wait};
 use crate::key::KeyName;
 use crate::resp::{Element, Reader};
 use crate::time::Timestamp;
-use crate::types::stream::{Id, Request, Start};
+use crate::types::stream::{Id, LOOK, Request, Start};
 
 /// One command that may wait.
 #[derive(Clone)]
@@ -82,12 +82,55 @@ impl Blocking {
 
     /// The keys whose arrival may end the wait.
     pub fn awaited_keys(&self) -> Vec<KeyName> {
-        let ((call, words), mut keys) = (self.call(), Vec::new());
-        _ = batch::each_key(self.registry, call, words, |database, name| keys.push(KeyName { database, name: name.into() }));
+        let mut keys = self.keys();
         if self.shape == Shape::Move {
             keys.truncate(1);
         }
         keys
+    }
+
+    /// The keys that the end of the wait accesses, whichever has arrived. A pop has none: it takes only from that key.
+    pub fn keys_accessed_together(&self) -> Vec<KeyName> {
+        if matches!(self.shape, Shape::Move | Shape::Read) { self.keys() } else { Vec::new() }
+    }
+
+    /// The list that a move adds to.
+    pub fn target(&self) -> Option<KeyName> {
+        self.is_move().then(|| self.keys().pop())?
+    }
+
+    fn keys(&self) -> Vec<KeyName> {
+        let ((call, words), mut keys) = (self.call(), Vec::new());
+        _ = batch::each_key(self.registry, call, words, |database, name| keys.push(KeyName { database, name: name.into() }));
+        keys
+    }
+
+    /// Rewrites a read of streams for later attempts: each `$` becomes the stream's current last id. `look` executes a command
+    /// on the key with this name, and returns its reply.
+    ///
+    /// # Errors
+    /// The reply for the client, if a key is no stream or cannot be read.
+    pub fn resolve_ends(&mut self, mut look: impl FnMut(&[u8], Batch) -> Vec<u8>) -> Result<(), Vec<u8>> {
+        let resolved = self.with_request(0, |call, request| {
+            let resolve = |(key, start): (&&[u8], &&[u8])| match *start {
+                b"$" if request.group.is_none() => {
+                    let answer = look(key, self.reading(LOOK, &[key]));
+                    split_first(&answer, false).map(|(id, _)| id.to_vec()).ok_or(answer)
+                }
+                start => Ok(start.to_vec()),
+            };
+            let starts = request.keys.iter().zip(request.starts).map(resolve).collect::<Result<Vec<_>, Vec<u8>>>()?;
+            let starts: Vec<&[u8]> = starts.iter().map(Vec::as_slice).collect();
+            Ok(Request { starts: &starts, ..request }.with_words(|words| batch_of(call, words)))
+        });
+        resolved.map_or(Ok(()), |batch| batch.map(|batch| self.batch = batch))
+    }
+
+    /// For a group's consumer: the same read without `BLOCK`, which creates the consumer even if it finds nothing.
+    pub fn without_wait(&self) -> Option<Batch> {
+        self.with_request(0, |call, request| {
+            request.group.map(|_| Request { block_ms: None, ..request }.with_words(|words| batch_of(call, words)))
+        })?
     }
 
     /// Shows the command if it reads streams, and its syntax is right at this moment.
@@ -119,8 +162,7 @@ impl Blocking {
         self.call().0.is_tracked
     }
 
-    /// Whether a value of this type may end the wait. Streams have their own order of waiters: see
-    /// `node::redis::txn::blocking::streams`.
+    /// Whether a value of this type may end the wait. Streams have their own order of waiters, by `Want`.
     pub fn takes(&self, kind: Kind) -> bool {
         match self.shape {
             Shape::Pop(wanted) | Shape::PopMany(wanted) => kind == wanted,
@@ -132,17 +174,17 @@ impl Blocking {
 
     /// Whether it takes something that cannot be put back.
     pub fn is_final(&self) -> bool {
-        self.shape == Shape::Move || (self.shape == Shape::Read && self.call().0.writes)
+        self.is_move() || self.is_consumer()
+    }
+
+    /// Whether it reads streams for a group.
+    pub fn is_consumer(&self) -> bool {
+        self.shape == Shape::Read && self.call().0.writes
     }
 
     /// Whether the element goes to another list.
     pub fn is_move(&self) -> bool {
         self.shape == Shape::Move
-    }
-
-    /// Whether it takes elements from a list or a sorted set, and so succeeds whenever its key has that type.
-    pub fn takes_elements(&self) -> bool {
-        !matches!(self.shape, Shape::Read | Shape::Foreign)
     }
 
     /// Whether the command is an embedding program's, which may wait on though its key is there.

@@ -210,6 +210,12 @@ pub(super) fn execute_at(
 ) -> Outcome {
     let is_ordered = matches!(framing.head, Head::Resp(_))
         && pipeline_order::applies(client, |engine| engine.meets_upstream(command), context);
+    if is_ordered
+        && redis::may_reach_other_keys(command, context)
+        && let Some(outcome) = redis::execute_by_route(client, requester, command, framing, context, output)
+    {
+        return outcome;
+    }
     match place {
         Place::Core(core)
             if context.mesh.shared.services.scripts.runs.is_busy(core.0)

@@ -159,7 +159,7 @@ impl Access {
     pub fn tell_own_news(&mut self, engine: &mut Engine, tells_of: impl Fn(&Event) -> bool) {
         if let Some(outbox) = &self.outbox {
             outbox.tell_news(self.id, engine, tells_of);
-            outbox.serve_arrivals(self.id, engine, &mut self.to_wake);
+            outbox.serve_arrivals(CoreSet::only(self.id.0.into()), engine, &mut self.to_wake);
         }
     }
 
@@ -189,9 +189,11 @@ impl Access {
     pub fn with_locks<R>(&mut self, engine: &mut Engine, cores: CoreSet, work: impl FnOnce(&mut Locks<'_>) -> R) -> Option<R> {
         let Self { id, engines, outbox: Some(outbox), to_wake, leading, .. } = self else { return None };
         let lock_and_work = || {
-            let mut locks = Locks::new(engines, outbox, *id, cores, to_wake);
-            let result = locks.acquire(leading).then(|| work(&mut locks));
-            drop(locks);
+            // A block, because `drop` would copy these kilobytes.
+            let result = {
+                let mut locks = Locks::new(engines, outbox, *id, cores, to_wake);
+                locks.acquire(leading).then(|| work(&mut locks))
+            };
             leading.end_request(&engines.lead);
             result
         };
@@ -367,7 +369,7 @@ impl Drop for Borrowed<'_> {
     fn drop(&mut self) {
         if self.engine().has_news() {
             self.outbox.tell_news(self.core, self.visit.engine(), |_| true);
-            self.outbox.serve_arrivals(self.core, self.visit.engine(), self.to_wake);
+            self.outbox.serve_arrivals(CoreSet::only(self.core.0.into()), self.visit.engine(), self.to_wake);
         }
         self.engine().publish_writes();
         if self.visit.leave_work() {

@@ -1,50 +1,71 @@
-//! Serves blocked clients on the core that has pushed to their key, while it still has the key's engine.
+//! Serves blocked clients on the core that has written their key, while it still has the key's engine.
 //!
 //! ```text
-//!   a push locks the key --> oldest waiter for its type --> execute its command --> the reply goes to the mailbox of its core
+//!   a write locks the key --> its next waiter --> execute its command --> the reply goes to the mailbox of its core
 //!                                    ^                                                           |
-//!                                    +------------- while the key exists ------------------------+--> unlock the key
+//!                                    +---------- while one may be served ------------------------+--> unlock the key
 //! ```
 //!
-//! The key stays locked and goes to the transaction thread if its next waiter needs more than this engine at this moment: a stream,
-//! a move to another core or to an awaited key, a disk or an upstream. So does a key that the thread has claimed.
+//! Pops and moves go by their arrival, and the readers of a stream by the entries that they want. The target of a move arrives in turn.
 //!
-//! Lives here: this loop. Not here: the table (`shared::waiters`), the start of a wait (`connection::redis::blocking`), the reply's
-//! last step (`core::blocking`).
+//! The key stays locked and goes to the transaction thread if its next waiter needs more than the engines at hand at this moment: a
+//! disk, an upstream, tracking, or another core. So does a key that the thread has claimed.
+//!
+//! Lives here: this loop. Not here: the table (`shared::waiters`), the engines that a writer locks for it (`shared::waiter_keys`), the
+//! start of a wait (`connection::redis::blocking`), the reply's last step (`core::blocking`).
 
 use super::access::Outbox;
 use super::signals::CoreSet;
+use crate::call::Kind;
 use crate::call::batch::{self, Batch};
-use crate::engine::{Engine, LockedRun, Origin, Ran};
+use crate::engine::{Engine, EngineSet, LockedRun, Origin, Ran};
 use crate::key::{Key, KeyName};
 use crate::routing::ShardId;
 use crate::runtime::os::sys;
 use crate::runtime::shared::broker::{Push, Served};
 use crate::runtime::shared::requests::{OwnedControl, OwnedTogether};
-use crate::runtime::shared::waiters::{DESERTED_COUNT_MAX, Turn, Waiter, Waiters};
+use crate::runtime::shared::waiters::{DESERTED_COUNT_MAX, ReaderPlace, Turn, Waiter, Waiters};
 use crate::time::Timestamp;
 
-/// The arrivals of one engine.
+/// The arrivals of one of the engines at hand.
 struct Arrivals<'a> {
     outbox: &'a Outbox,
+    cores: CoreSet,
+    engines: &'a mut dyn EngineSet,
+    /// The core of the keys that have arrived.
     core: ShardId,
-    engine: &'a mut Engine,
     now: Timestamp,
     to_wake: &'a mut CoreSet,
+    /// The bytes of further replies to readers of streams.
+    read_bytes_left: usize,
+}
+
+/// The result of a waiter's command.
+enum Attempt {
+    Answered(Vec<u8>),
+    /// It has found nothing.
+    Waits,
+    /// It has had no effect, and only the thread can execute it now.
+    Impossible,
 }
 
 impl Outbox {
-    /// Serves the waiters of the keys that have arrived in the engine of `core`. The events of the pushes must have been sent.
+    /// Serves the waiters of the keys that have arrived in the engines of these cores. The events of the writes must have been sent.
     #[cold]
-    pub(super) fn serve_arrivals(&self, core: ShardId, engine: &mut Engine, to_wake: &mut CoreSet) {
-        // The target of a move may be a deserted key, which arrives in turn.
-        while let Some(mut hashes) = engine.take_arrived() {
-            let services = &self.shared.services;
-            let is_free = engine.may_be_offered() && !engine.is_frozen() && engine.may_write().is_ok();
+    pub(super) fn serve_arrivals(&self, cores: CoreSet, engines: &mut dyn EngineSet, to_wake: &mut CoreSet) {
+        let services = &self.shared.services;
+        let is_free = |engine: &Engine| engine.may_be_offered() && !engine.is_frozen() && engine.may_write().is_ok();
+        while let Some((core, mut hashes)) = cores
+            .members()
+            .enumerate()
+            .find_map(|(index, core)| Some((ShardId(core as u16), engines.get(index).take_arrived()?)))
+        {
+            let are_free = (0..cores.count()).all(|index| is_free(engines.get(index)));
             let mut is_crowded = false;
-            if let Some(mut waiters) = is_free.then(|| services.current_waiters()).flatten() {
-                let mut arrivals = Arrivals { outbox: self, core, engine, now: self.shared.clock.now(), to_wake };
-                let had_room = waiters.deserted.len() < DESERTED_COUNT_MAX;
+            if let Some(mut waiters) = are_free.then(|| services.current_waiters()).flatten() {
+                let (now, had_room) = (self.shared.clock.now(), waiters.deserted.len() < DESERTED_COUNT_MAX);
+                let mut arrivals =
+                    Arrivals { outbox: self, cores, engines, core, now, to_wake, read_bytes_left: READ_BYTES_MAX };
                 hashes.retain(|&hash| !arrivals.serve(hash, &mut waiters));
                 is_crowded = had_room && waiters.deserted.len() >= DESERTED_COUNT_MAX;
             }
@@ -62,73 +83,138 @@ impl Arrivals<'_> {
         let is_known = waiters.awaits_hash(hash) || waiters.deserted.contains_key(&hash);
         let is_served = is_known
             && !waiters.is_claimed(hash)
-            && !self.engine.is_key_lent(hash)
-            && waiters.keys_with(&[hash]).iter().all(|key| self.serve_key(key, waiters));
+            && !self.engine().is_key_lent(hash)
+            && waiters.keys_with(&[hash]).iter().all(|key| {
+                self.has_engines_for(key, waiters) && self.serve_readers(key, waiters) && self.serve_takers(key, waiters)
+            });
         if is_served {
             if waiters.deserted.remove(&hash).is_some() {
-                self.engine.stop_awaiting(hash);
+                self.engine().stop_awaiting(hash);
             }
-            self.engine.release_key(hash);
+            self.engine().release_key(hash);
         }
         is_served
     }
 
-    fn serve_key(&mut self, key: &KeyName, waiters: &mut Waiters) -> bool {
-        if waiters.has_readers(key) {
-            return false;
-        }
+    /// Whether a whole chain of moves can run here. The thread keeps its first key locked until it ends, which may be at that key.
+    fn has_engines_for(&self, key: &KeyName, waiters: &Waiters) -> bool {
+        let reached = || waiters.other_keys.cores_reached(key.routing_hash(), &self.outbox.routes);
+        waiters.other_keys.is_empty() || self.cores.union(reached()) == self.cores
+    }
+
+    /// Serves the pops and moves of a key, while it exists.
+    fn serve_takers(&mut self, key: &KeyName, waiters: &mut Waiters) -> bool {
         let mut last = Turn::FIRST;
-        while let Some((turn, waiter)) = waiters.behind(key, last)
-            && let Some(kind) = self.engine.kind_of_name(&key.name, key.database, self.now)
+        while !waiters.has_only_readers(key)
+            && let Some((turn, waiter)) = waiters.behind(key, last)
+            && let Some(kind) = self.kind_of(key)
         {
             last = turn;
-            if !waiter.command.takes(kind) {
-                continue;
-            }
-            let Some(bytes) = self.execute(waiter, key, waiters) else { return false };
-            let Some((Waiter { client, command, .. }, deserted)) = waiters.remove(turn) else { return false };
-            waiters.deserted.extend(deserted.into_iter().map(|key| (key.hash(), key)));
-            let services = &self.outbox.shared.services;
-            services.count_waiters(waiters);
-            let served = Served { ticket: client.ticket, command, bytes };
-            if services.channels.broker.push(client.reader(), Push::Served(Box::new(served))) {
-                self.to_wake.insert(client.core.0.into());
+            if waiter.command.takes(kind) {
+                let Attempt::Answered(bytes) = self.execute(waiter, key, waiters) else { return false };
+                self.answer(turn, bytes, waiters);
             }
         }
         true
     }
 
-    /// Executes a waiter's command on the key that has arrived, and returns its reply. `None` if it has had no effect.
-    fn execute(&mut self, Waiter { client, command, keys, .. }: &Waiter, key: &KeyName, waiters: &Waiters) -> Option<Vec<u8>> {
+    /// Serves the readers of a stream, with one attempt for each reply and each group.
+    fn serve_readers(&mut self, key: &KeyName, waiters: &mut Waiters) -> bool {
+        let mut last = ReaderPlace::FIRST;
+        while let Some((place, waiter)) = waiters.next_reader(key, &last) {
+            // XREAD keeps waiting whatever happens to this key. XREADGROUP fails if its group was deleted with the key.
+            let attempt = match waiter.command.is_consumer() || self.kind_of(key) == Some(Kind::STREAM) {
+                false => Attempt::Waits,
+                true if self.read_bytes_left == 0 => Attempt::Impossible,
+                true => self.execute(waiter, key, waiters),
+            };
+            last = match attempt {
+                Attempt::Answered(bytes) => {
+                    self.read_bytes_left = self.read_bytes_left.saturating_sub(bytes.len() + READ_COST_BYTES);
+                    self.answer(place.turn, bytes, waiters);
+                    place
+                }
+                Attempt::Waits => place.beyond(),
+                Attempt::Impossible => return false,
+            };
+        }
+        true
+    }
+
+    /// Executes a waiter's command on the key that has arrived.
+    fn execute(&mut self, Waiter { client, command, keys, .. }: &Waiter, key: &KeyName, waiters: &Waiters) -> Attempt {
         let (narrowed, writer) = ((keys.len() > 1).then(|| command.narrowed(key)), client.ticket.descriptor);
         let narrowed = narrowed.as_ref().unwrap_or(&command.batch);
         // The thread may be serving this very waiter on another of its keys.
-        let is_free = command.takes_elements() && !keys.iter().any(|key| waiters.is_claimed(key.hash()));
-        if !is_free || !self.has_keys_at_hand(narrowed, key, waiters) || sys::has_input_ended(writer) {
-            return None;
+        let is_free = !(command.is_foreign() || command.is_tracked() || keys.iter().any(|key| waiters.is_claimed(key.hash())));
+        let is_possible = is_free && self.has_keys_at_hand(narrowed, waiters);
+        let Some((call, words)) = batch::calls(&narrowed.bytes).next().filter(|_| is_possible) else {
+            return Attempt::Impossible;
+        };
+        if call.writes && sys::has_input_ended(writer) {
+            return Attempt::Impossible;
         }
-        let ((call, words), mut ran) = (batch::calls(&narrowed.bytes).next()?, Ran::default());
-        let origin = Origin { core: self.core.0, writer, now: self.now };
-        let is_done = LockedRun::new(self.engine, &|_, _| 0, origin).call(call, words, &mut ran);
-        self.outbox.tell_news(self.core, self.engine, |_| true);
+        let (origin, mut ran) = (Origin { core: self.core.0, writer, now: self.now }, Ran::default());
+        let (cores, routes) = (self.cores, &self.outbox.routes);
+        let index_of = |name: &[u8], database: u8| cores.rank(routes.core_of_key(Key::named(name, database)));
+        let is_done = LockedRun::new(self.engines, &index_of, origin).call(call, words, &mut ran);
+        for (index, core) in cores.members().enumerate() {
+            if self.engines.get(index).has_news() {
+                self.outbox.tell_news(ShardId(core as u16), self.engines.get(index), |_| true);
+            }
+        }
         self.outbox.tell_events(self.core, ran.events);
-        is_done.then_some(ran.reply)
+        match ran.wait {
+            Some(_) => Attempt::Waits,
+            None if is_done => Attempt::Answered(ran.reply),
+            None => Attempt::Impossible,
+        }
     }
 
-    /// Whether this engine has all keys of a command in memory, without an upstream. Keys besides `source` must be unlocked and
-    /// without waiters, because a chain of moves keeps its first key locked until it ends.
-    fn has_keys_at_hand(&self, command: &Batch, source: &KeyName, waiters: &Waiters) -> bool {
-        let (engine, mut are_at_hand) = (&*self.engine, true);
+    /// Ends a wait, and sends its reply to the client's core.
+    fn answer(&mut self, turn: Turn, bytes: Vec<u8>, waiters: &mut Waiters) {
+        let Some((Waiter { client, command, .. }, deserted)) = waiters.remove(turn) else { return };
+        waiters.deserted.extend(deserted.into_iter().map(|key| (key.hash(), key)));
+        let services = &self.outbox.shared.services;
+        services.count_waiters(waiters);
+        let served = Served { ticket: client.ticket, command, bytes };
+        if services.channels.broker.push(client.reader(), Push::Served(Box::new(served))) {
+            self.to_wake.insert(client.core.0.into());
+        }
+    }
+
+    /// Whether the engines have all keys of a command in memory, without an upstream, and none is the thread's.
+    fn has_keys_at_hand(&mut self, command: &Batch, waiters: &Waiters) -> bool {
+        let (registry, mut are_at_hand) = (self.engines.first().registry(), true);
         for (call, words) in batch::calls(&command.bytes) {
-            _ = batch::each_key(engine.registry(), call, words, |database, name| {
+            _ = batch::each_key(registry, call, words, |database, name| {
                 are_at_hand &= Key::named(name, database).is_some_and(|key| {
-                    let is_free = |hash| !(engine.is_key_locked(hash) || waiters.awaits_hash(hash));
-                    self.outbox.routes.core_of(key.hash) == self.core
-                        && (*name == *source.name || is_free(key.whole_hash()))
-                        && !(engine.key_has_upstream(&key) || engine.is_name_cold(name, database))
+                    let (core, hash) = (self.outbox.routes.core_of_key(Some(key)), key.whole_hash());
+                    let is_unavailable = |engine: &mut Engine| {
+                        engine.is_key_lent(hash) || engine.key_has_upstream(&key) || engine.is_name_cold(name, database)
+                    };
+                    self.cores.contains(core)
+                        && !waiters.is_claimed(hash)
+                        && !is_unavailable(self.engines.get(self.cores.rank(core)))
                 });
             });
         }
         are_at_hand
     }
+
+    fn kind_of(&mut self, key: &KeyName) -> Option<Kind> {
+        let now = self.now;
+        self.engine().kind_of_name(&key.name, key.database, now)
+    }
+
+    /// The engine of the keys that have arrived.
+    fn engine(&mut self) -> &mut Engine {
+        self.engines.get(self.cores.rank(self.core.0.into()))
+    }
 }
+
+/// The most bytes of replies to the readers of streams that one write makes here: a millisecond or two. The thread serves the rest of
+/// a crowd, and keeps no engine meanwhile.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// The bytes that take as long as a reader's attempt.
+const READ_COST_BYTES: usize = 1 << 10;

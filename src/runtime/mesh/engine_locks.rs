@@ -158,8 +158,19 @@ impl<'a> Locks<'a> {
         self.held.iter_mut().map(|held| (held.core, held.visit.engine()))
     }
 
+    /// Ends a request that has run after all pending batches: sends its events, and serves the waiters that it has woken.
+    pub fn finish(&mut self, events: Vec<Event>) {
+        self.tell(events);
+        if self.engines().any(|(_, engine)| engine.has_arrivals()) {
+            self.engines().for_each(|(_, engine)| engine.thaw());
+            let (outbox, mut to_wake) = (self.outbox, *self.to_wake);
+            outbox.serve_arrivals(self.cores, self, &mut to_wake);
+            *self.to_wake = to_wake;
+        }
+    }
+
     /// Sends the engines' news and then a request's events, before a later request on its keys can send its own.
-    pub fn tell(&mut self, events: Vec<Event>) {
+    fn tell(&mut self, events: Vec<Event>) {
         let outbox = self.outbox;
         self.engines()
             .filter(|(_, engine)| engine.has_news())
@@ -211,8 +222,9 @@ impl Drop for Locks<'_> {
             if has_frozen {
                 engine.thaw();
             }
+            // A move must not overtake the pending batches of another engine.
             if engine.has_arrivals() {
-                self.outbox.serve_arrivals(*core, engine, self.to_wake);
+                self.outbox.serve_arrivals(CoreSet::only(core.0.into()), engine, self.to_wake);
             }
             if has_frozen {
                 engine.publish(None);

@@ -47,7 +47,7 @@ use crate::time::Monotonic;
 use crate::version::Version;
 
 // Released under this path.
-pub(super) use self::signals::CoreSet;
+pub(crate) use self::signals::CoreSet;
 pub use super::shared::{AWAKE, CoreState, Shared, WAITING};
 
 /// One core's ends of the queues to and from the others.

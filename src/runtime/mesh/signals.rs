@@ -16,6 +16,25 @@ pub(crate) struct CoreSet([u64; WORDS_COUNT]);
 pub(super) struct Announced([AtomicU64; WORDS_COUNT]);
 
 impl CoreSet {
+    /// All cores of a node.
+    pub fn all(cores_count: usize) -> Self {
+        let mut cores = Self::default();
+        (0..cores_count).for_each(|core| cores.insert(core));
+        cores
+    }
+
+    #[inline]
+    pub fn only(core: usize) -> Self {
+        let mut cores = Self::default();
+        cores.insert(core);
+        cores
+    }
+
+    #[inline]
+    pub fn union(self, other: Self) -> Self {
+        Self(std::array::from_fn(|at| self.0[at] | other.0[at]))
+    }
+
     #[inline]
     pub fn insert(&mut self, core: usize) {
         self.0[core / 64] |= 1 << (core % 64);

@@ -11,7 +11,8 @@
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
 //! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
-//! | `waiters`, `watches` | the blocked clients; the keys that connections watch |
+//! | `waiters`, `waiter_keys`, `hash_filter` | the blocked clients; the other keys that a write reaches through them; a test for both without a lock |
+//! | `watches` | the keys that connections watch |
 //! | `sequencer_faults` | injected faults, for tests |
 //!
 //! Lives here: [`Shared`], and the sleep state of each core. Not here: the queues between cores (`mesh`).
@@ -19,6 +20,7 @@
 pub(crate) mod backend;
 pub(crate) mod broker;
 pub(super) mod disk_watermarks;
+mod hash_filter;
 pub(super) mod monitors;
 pub(crate) mod outages;
 mod pubsub_queue;
@@ -30,6 +32,7 @@ pub(crate) mod settings;
 pub(crate) mod stats;
 pub(super) mod steering;
 pub(crate) mod users;
+mod waiter_keys;
 pub(crate) mod waiters;
 pub(crate) mod watches;
 

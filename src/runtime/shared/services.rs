@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ipnet::IpNet;
 
 use super::backend::Backend;
+use super::hash_filter::HashFilter;
 use super::outages::Outages;
 use super::pubsub_queue::ChannelQueue;
 use super::settings::Settings;
@@ -140,13 +141,15 @@ pub struct Services {
     pub(crate) users: Arc<Users>,
     /// The clients that are blocked on keys, as with `BLPOP`.
     waiters: Mutex<Waiters>,
-    /// The number of those keys.
+    /// See `Waiters::named_keys`.
+    pub(in crate::runtime) keys_of_waiters: Arc<HashFilter>,
+    /// The routing hashes of the awaited keys whose waiters access other keys too.
+    pub(in crate::runtime) waiter_sources: Arc<HashFilter>,
+    /// The number of all awaited keys.
     pub(crate) awaited_keys_count: AtomicUsize,
     /// The number of those keys that are the stream of a blocked consumer.
     pub(crate) consumed_keys_count: AtomicUsize,
     pub(crate) watches: super::watches::Watches,
-    /// The number of clients that are blocked in `BLMOVE` or `BRPOPLPUSH`.
-    pub(crate) blocked_moves_count: AtomicUsize,
     /// The number of blocked clients that have gone, and whose withdrawal the transaction thread has not handled yet.
     pub(crate) withdrawals_count: AtomicUsize,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
@@ -218,7 +221,6 @@ impl Services {
     pub(crate) fn count_waiters(&self, waiters: &Waiters) {
         self.awaited_keys_count.store(waiters.keys_count(), Relaxed);
         self.consumed_keys_count.store(waiters.consumed_keys_count(), Relaxed);
-        self.blocked_moves_count.store(waiters.moves_count(), Relaxed);
     }
 }
 
@@ -226,7 +228,7 @@ impl Services {
     /// Creates the services of a node, in a ring or standalone, for at most `clients_max` clients from these networks.
     pub fn new(admitted: Arc<[IpNet]>, clients_max: u32, is_ring: bool) -> Self {
         let (scripts, users) = (Arc::<Scripts>::default(), Arc::<Users>::default());
-        let noting = users.clone();
+        let (noting, waiters) = (users.clone(), Waiters::default());
         _ = scripts.note_refusal.set(Box::new(move |refusal, unix_ms| noting.note_scripted(refusal, unix_ms)));
         Self {
             unproven: Service::new(admitted.clone(), limits::PEER_UNPROVEN_MAX),
@@ -247,11 +249,12 @@ impl Services {
             settings: Settings::default(),
             refusals: Default::default(),
             users,
-            waiters: Mutex::default(),
+            keys_of_waiters: waiters.named_keys.clone(),
+            waiter_sources: waiters.other_keys.sources.clone(),
+            waiters: Mutex::new(waiters),
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
             watches: Default::default(),
-            blocked_moves_count: AtomicUsize::new(0),
             withdrawals_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),

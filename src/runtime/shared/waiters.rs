@@ -18,12 +18,16 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::hash_filter::HashFilter;
+use super::waiter_keys::{Edge, WaiterKeys};
 use crate::call::batch::Batch;
 use crate::key::KeyName;
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::types::blocking::{Blocking, Want};
+use crate::types::stream::Id;
 
 /// The blocked clients of a node.
 #[derive(Default)]
@@ -32,10 +36,12 @@ pub(crate) struct Waiters {
     /// Indexed first by the hash of the whole key, because a core reports only that hash when a key arrives.
     by_key: HashMap<u64, Vec<Queue>, ahash::RandomState>,
     /// The waiters in `by_key` that read streams.
-    readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
+    readers: HashMap<KeyName, BTreeSet<ReaderPlace>>,
     /// The number of streams that consumers of groups wait for.
     consumed_keys_count: usize,
-    moves_count: usize,
+    /// The hashes of the whole keys in `by_key`, and of the targets of moves.
+    pub(super) named_keys: Arc<HashFilter>,
+    pub(in crate::runtime) other_keys: WaiterKeys,
     by_client: HashMap<Reader, Turn, ahash::RandomState>,
     deadlines: BTreeSet<(Instant, Turn)>,
     last: Turn,
@@ -48,7 +54,7 @@ pub(crate) struct Waiters {
     /// Commands that put back the elements of clients that have gone, for the thread.
     pub undone: Vec<Batch>,
     /// The end of the thread's sleep.
-    pub thread_wakes_at: Option<Instant>,
+    thread_wakes_at: Option<Instant>,
 }
 
 /// The waiters of one key.
@@ -66,6 +72,23 @@ impl Turn {
     pub const FIRST: Self = Self(0);
     /// After all waiters.
     pub const LAST: Self = Self(u64::MAX);
+}
+
+/// A position among the waiters that read one stream.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReaderPlace {
+    pub want: Want,
+    pub turn: Turn,
+}
+
+impl ReaderPlace {
+    /// Before all readers.
+    pub const FIRST: Self = Self { want: Want::Behind(Id::MIN), turn: Turn::FIRST };
+
+    /// The position after all readers that will find nothing if the one here finds nothing.
+    pub fn beyond(&self) -> Self {
+        Self { want: self.want.clone().max(Want::Behind(Id::MAX)), turn: Turn::LAST }
+    }
 }
 
 /// The sender of a request.
@@ -105,11 +128,15 @@ impl Waiters {
     /// Adds a waiter after all others. Calls `note_first` for each key that had no waiter before.
     pub fn insert(&mut self, waiter: Waiter, mut note_first: impl FnMut(&KeyName)) {
         self.last.0 += 1;
-        self.moves_count += usize::from(waiter.command.is_move());
+        waiter.command.target().into_iter().for_each(|target| self.named_keys.insert(target.hash()));
+        Edge::all_of(&waiter.command).into_iter().for_each(|edge| self.other_keys.insert(edge));
         for key in &waiter.keys {
             let hash = key.hash();
             self.deserted.remove(&hash);
-            let queues = self.by_key.entry(hash).or_default();
+            let queues = self.by_key.entry(hash).or_insert_with(|| {
+                self.named_keys.insert(hash);
+                Vec::new()
+            });
             if let Some(queue) = queues.iter_mut().find(|queue| queue.key == *key) {
                 queue.turns.insert(self.last);
             } else {
@@ -120,7 +147,7 @@ impl Waiters {
         for (key, want) in waiter.command.wants() {
             let readers = self.readers.entry(key).or_default();
             let had_consumer = has_consumer(readers);
-            readers.insert((want, self.last));
+            readers.insert(ReaderPlace { want, turn: self.last });
             self.consumed_keys_count += usize::from(!had_consumer && has_consumer(readers));
         }
         self.by_client.insert(waiter.client.reader(), self.last);
@@ -132,14 +159,15 @@ impl Waiters {
     pub fn remove(&mut self, turn: Turn) -> Option<(Waiter, Vec<KeyName>)> {
         let mut waiter = self.by_turn.remove(&turn)?;
         self.by_client.remove(&waiter.client.reader());
-        self.moves_count -= usize::from(waiter.command.is_move());
+        waiter.command.target().into_iter().for_each(|target| self.named_keys.remove(target.hash()));
+        Edge::all_of(&waiter.command).into_iter().for_each(|edge| self.other_keys.remove(edge));
         if let Some(deadline) = waiter.deadline {
             self.deadlines.remove(&(deadline, turn));
         }
         for (key, want) in waiter.command.wants() {
             let Some(readers) = self.readers.get_mut(&key) else { continue };
             let had_consumer = has_consumer(readers);
-            readers.remove(&(want, turn));
+            readers.remove(&ReaderPlace { want, turn });
             self.consumed_keys_count -= usize::from(had_consumer && !has_consumer(readers));
             if readers.is_empty() {
                 self.readers.remove(&key);
@@ -149,7 +177,11 @@ impl Waiters {
         keys.retain(|key| {
             let Entry::Occupied(mut queues) = self.by_key.entry(key.hash()) else { return false };
             queues.get_mut().retain_mut(|queue| !(queue.turns.remove(&turn) && queue.turns.is_empty()));
-            queues.get().is_empty() && queues.remove().is_empty()
+            let is_deserted = queues.get().is_empty();
+            if is_deserted {
+                self.named_keys.remove(queues.remove_entry().0);
+            }
+            is_deserted
         });
         Some((waiter, keys))
     }
@@ -162,11 +194,6 @@ impl Waiters {
     /// How many awaited keys have a waiter that is the consumer of a group.
     pub fn consumed_keys_count(&self) -> usize {
         self.consumed_keys_count
-    }
-
-    /// How many waiters move an element to another key.
-    pub fn moves_count(&self) -> usize {
-        self.moves_count
     }
 
     /// The sequence numbers of all waiters, oldest first.
@@ -186,9 +213,9 @@ impl Waiters {
     }
 
     /// The next waiter after `last` that reads this stream, ordered by the entries that it wants, then by arrival.
-    pub fn next_reader(&self, key: &KeyName, last: &(Want, Turn)) -> Option<(Want, Turn, &Waiter)> {
-        let (want, turn) = self.readers.get(key)?.range((Bound::Excluded(last), Bound::Unbounded)).next()?;
-        Some((want.clone(), *turn, self.by_turn.get(turn)?))
+    pub fn next_reader(&self, key: &KeyName, last: &ReaderPlace) -> Option<(ReaderPlace, &Waiter)> {
+        let place = self.readers.get(key)?.range((Bound::Excluded(last), Bound::Unbounded)).next()?;
+        Some((place.clone(), self.by_turn.get(&place.turn)?))
     }
 
     /// Whether all waiters of a key read streams.
@@ -210,8 +237,8 @@ impl Waiters {
     /// Whether a consumer waits for this stream with `CLAIM`: time alone may give it entries.
     pub fn has_claimer(&self, key: &KeyName) -> bool {
         let wants = self.readers.get(key).into_iter().flatten().rev();
-        let mut claims = wants.map_while(|(want, _)| if let Want::Group(_, claim_ms) = want { Some(claim_ms) } else { None });
-        claims.any(Option::is_some)
+        let mut claims = wants.map_while(|place| if let Want::Group(_, claim_ms) = place.want { Some(claim_ms) } else { None });
+        claims.any(|claim_ms| claim_ms.is_some())
     }
 
     /// Whether a client waits for this key.
@@ -222,11 +249,6 @@ impl Waiters {
     /// Whether a client waits for a key with this hash.
     pub fn awaits_hash(&self, hash: u64) -> bool {
         self.by_key.contains_key(&hash)
-    }
-
-    /// Whether a client waits for entries of this stream.
-    pub fn has_readers(&self, key: &KeyName) -> bool {
-        !self.readers.is_empty() && self.readers.contains_key(key)
     }
 
     /// All awaited keys, each once.
@@ -249,6 +271,27 @@ impl Waiters {
     }
 }
 
+/// The sleep of the transaction thread.
+impl Waiters {
+    /// Returns the end of the thread's next sleep: the next deadline, or `poll_at`. An earlier plan stays even if its waiter has
+    /// left, or each of a busy queue's waiters would wake the thread.
+    pub fn plan_sleep(&mut self, poll_at: Option<Instant>) -> Option<Instant> {
+        let planned = self.thread_wakes_at.filter(|&at| at > Instant::now());
+        self.thread_wakes_at =
+            [planned, self.next_deadline().map(|(deadline, _)| deadline), poll_at].into_iter().flatten().min();
+        self.thread_wakes_at
+    }
+
+    /// Ends that sleep in time for a waiter that a core adds. Returns whether the thread must be woken to learn of it.
+    pub fn shorten_sleep(&mut self, waiter: &Waiter) -> bool {
+        let poll_at = waiter.command.is_consumer().then(|| Instant::now() + POLL_PERIOD);
+        let wanted = waiter.deadline.into_iter().chain(poll_at).min();
+        let earlier = wanted.filter(|&wanted| self.thread_wakes_at.is_none_or(|at| wanted < at));
+        self.thread_wakes_at = earlier.or(self.thread_wakes_at);
+        earlier.is_some()
+    }
+}
+
 /// The claims of the transaction thread.
 impl Waiters {
     pub fn claim<'k>(&mut self, keys: impl IntoIterator<Item = &'k KeyName>) {
@@ -258,6 +301,13 @@ impl Waiters {
     pub fn end_claims(&mut self) {
         self.claimed.clear();
         self.claimed.shrink_to(CLAIMED_KEPT_MAX);
+    }
+
+    /// The claimed keys whose waiters access other keys too.
+    pub fn claimed_sources(&self) -> Vec<KeyName> {
+        let claimed = self.claimed.iter().take_while(|_| !self.other_keys.is_empty());
+        let keys = claimed.filter_map(|hash| self.by_key.get(hash)).flatten().map(|queue| &queue.key);
+        keys.filter(|key| self.other_keys.is_source(key.routing_hash())).cloned().collect()
     }
 
     pub fn is_claimed(&self, hash: u64) -> bool {
@@ -272,10 +322,12 @@ impl fmt::Debug for Waiters {
 }
 
 /// Whether one of a stream's readers is the consumer of a group. Consumers sort last.
-fn has_consumer(readers: &BTreeSet<(Want, Turn)>) -> bool {
-    matches!(readers.last(), Some((Want::Group(..), _)))
+fn has_consumer(readers: &BTreeSet<ReaderPlace>) -> bool {
+    matches!(readers.last(), Some(ReaderPlace { want: Want::Group(..), .. }))
 }
 
+/// Interval between two polls of the awaited keys that may change without a notification.
+pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(20);
 /// The number of deserted keys from which the thread is woken to make their engines forget them.
 pub(crate) const DESERTED_COUNT_MAX: usize = 1024;
 /// The capacity that the empty set of claims keeps.

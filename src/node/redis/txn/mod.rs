@@ -45,7 +45,7 @@ use crate::observe::slow::SlowCall;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
-use crate::runtime::shared::waiters::{Client, Waiters};
+use crate::runtime::shared::waiters::{Client, POLL_PERIOD, Waiters};
 use crate::runtime::shared::watches::Seen;
 use crate::time::Timestamp;
 
@@ -194,7 +194,7 @@ impl Transactions {
             if self.next_look().is_some_and(|at| at <= start) {
                 blocking::look(self);
                 // However many keys there are, requests get half of the time.
-                self.look_at = Instant::now() + RING_LOOK.max(start.elapsed().min(RING_LOOK_MAX));
+                self.look_at = Instant::now() + POLL_PERIOD.max(start.elapsed().min(RING_LOOK_MAX));
             }
         }
     }
@@ -270,6 +270,7 @@ impl Transactions {
         };
         self.tell_events();
         if ticket != Ticket::NOBODY {
+            blocking::serve_woken(self);
             self.answer_when_saved(client, bytes);
         }
     }
@@ -498,8 +499,6 @@ fn out_of_memory() -> Vec<u8> {
 const OK: &[u8] = b"+OK\r\n";
 /// Longest pause between two polls, after a slow one.
 const RING_LOOK_MAX: Duration = Duration::from_millis(200);
-/// Interval between two polls of awaited keys.
-const RING_LOOK: Duration = Duration::from_millis(20);
 /// Longest sleep of the thread, which applies when no deadline is pending.
 const PATIENCE: Duration = Duration::from_secs(3600);
 /// The slot in the ticket of a closed connection: no reply is sent.

@@ -104,8 +104,8 @@ pub(super) fn execute(
         let question = Question { name, words, is_line, is_resp3, database };
         return Some(dispatch::ask_control(client, requester, &Control::Server(question), framing, context));
     }
-    let may_reach = call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach);
     if context.shard.cluster.is_some() {
+        let may_reach = call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach);
         let is_here = match () {
             () if may_reach => return scripts::execute(client, requester, (call, words), command, framing, context, output),
             () if call.is_tracked => {
@@ -115,9 +115,29 @@ pub(super) fn execute(
         };
         return (!is_here).then(|| pass_to_thread(client, requester, (call, words), framing, context));
     }
-    if !(call.has_more_keys || call.may_wait) {
-        return None;
-    }
+    (call.has_more_keys || call.may_wait).then(|| execute_by_route(client, requester, command, framing, context, output))?
+}
+
+/// Whether a write of one key may wake a blocked client that accesses other keys, so that its route needs a choice.
+#[inline(always)]
+pub(super) fn may_reach_other_keys(command: &Command<'_>, context: &Context) -> bool {
+    matches!(&command.verb, Verb::Call(call) if call.writes
+        && context.mesh.shared.services.waiter_sources.may_contain(command.key.hash)
+        && !(call.has_more_keys || call.may_wait || call.number == Call::EXEC))
+}
+
+/// Executes a command of a standalone node where its route leads. `None` if that is the core of its first key.
+#[inline(never)]
+pub(super) fn execute_by_route(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Option<Outcome> {
+    let (Verb::Call(call), Value::Bytes(words)) = (command.verb, command.value) else { return None };
+    let may_reach = || context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach);
     let routed = Routed::new(Request::Call { call, words }, requester, framing, context);
     Some(match routed.route() {
         Route::OneCore if routed.footprint.cores.is_empty() => {
@@ -125,7 +145,7 @@ pub(super) fn execute(
         }
         Route::OneCore => return None,
         // The transaction thread is running the long script, or may need the script's core.
-        _ if may_reach && context.mesh.shared.services.scripts.runs.has_busy() => {
+        _ if context.mesh.shared.services.scripts.runs.has_busy() && call.has_more_keys && may_reach() => {
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
         _ => multi_core::execute(client, requester, routed, framing, context, output)

@@ -3,22 +3,22 @@
 //! ```text
 //!   lock the cores of its footprint (`route`) --> execute their pending batches --> run --> unlock
 //!
-//!   a pop finds nothing --> its client is parked before the engines are unlocked
+//!   a blocking command finds nothing --> its client is parked before the engines are unlocked
 //!   a key is locked for a moment; a batch needs its owner --> the client tries again, for `RETRY_MS`
 //!   a value is cold or long; memory is short; a disk is behind;
-//!   a read of streams finds nothing; a script is slow before its first write --> the transaction thread, which can wait
+//!   a script is slow before its first write --> the transaction thread, which can wait
 //! ```
 //!
 //! Lives here: the obstacles of a request, and `WATCH`. Not here: the locks (`mesh::engine_locks`), the execution
 //! (`engine::commands::redis::locked`), the transaction thread (`node::redis::txn`).
 
 use super::blocking;
-use super::route::{self, Footprint, Request, Route, Routed, Situation, core_of};
+use super::route::{self, Footprint, Request, Route, Routed, Situation};
 use crate::buffer::Buffer;
 use crate::call::batch::{self, Batch};
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, Registry};
-use crate::command::{Reply, Wait};
+use crate::command::{Call, Reply, Wait};
 use crate::engine::{Engine, EngineSet, LockedRun, Origin, Ran};
 use crate::key::{Key, KeyName};
 use crate::observe::slow::SlowCall;
@@ -52,8 +52,6 @@ struct Plan<'a> {
     watch: Option<Watch>,
     footprint: Footprint,
     writes: bool,
-    /// A command takes time by the size of its keys.
-    reads_whole_keys: bool,
     renames: bool,
     /// The client, if it may be parked.
     waiter: Option<Client>,
@@ -134,7 +132,7 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
     let Context { mesh, shard, commands, now, protocol, .. } = context;
     let (origin, routes, services) = (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services);
     let (cores, may_execute) = (plan.footprint.cores, !shard.observer.is_on());
-    let index_of = |name: &[u8], database: u8| cores.rank(core_of(routes, Key::named(name, database)));
+    let index_of = |name: &[u8], database: u8| cores.rank(routes.core_of_key(Key::named(name, database)));
     let work = |locks: &mut Locks<'_>| {
         let mut executor = Executor { counters: &mut shard.counters, commands, options: protocol, now: *now };
         for (core, engine) in locks.engines() {
@@ -156,10 +154,10 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
         plan.check_keys(locks, &index_of)?;
         let done = plan.execute(locks, &index_of, origin, &services.watches, ran);
         let effect = match ran.wait {
-            Some(wait) => plan.park(wait, locks, &index_of, services).ok_or(Obstacle::Lasting)?,
+            Some(wait) => plan.park(wait, locks, &index_of, origin, services, ran).ok_or(Obstacle::Lasting)?,
             None => done.map(|()| Effect::Executed)?,
         };
-        locks.tell(std::mem::take(&mut ran.events));
+        locks.finish(std::mem::take(&mut ran.events));
         Ok(effect)
     };
     mesh.access.with_locks(&mut shard.engine, cores, work).unwrap_or(Err(Obstacle::Lasting))
@@ -198,20 +196,19 @@ impl<'a> Plan<'a> {
         watch: Option<Watch>,
         waiter: Option<Client>,
     ) -> Self {
-        let (mut writes, mut has_whole_reads, mut renames) = (false, false, false);
+        let (mut writes, mut renames) = (false, false);
         for (call, _) in request.calls() {
             let name = registry.spec(call.number).map_or("", |spec| spec.name);
             writes |= call.writes;
-            has_whole_reads |= reads_whole_keys(name);
             renames |= name.starts_with("rename");
         }
-        Self { request, registry, watch, footprint, writes, reads_whole_keys: has_whole_reads, renames, waiter }
+        Self { request, registry, watch, footprint, writes, renames, waiter }
     }
 
     /// Adds the keys of the connection's watch to the footprint. Fails if they change the route.
     fn add_watch(&mut self, situation: Situation, context: &Context) -> Result<(), Obstacle> {
         let Self { request, watch, footprint, .. } = self;
-        each_watched_key(*request, watch.as_ref(), |name, database| footprint.add_key(name, database, context));
+        each_watched_key(*request, watch.as_ref(), |name, database| _ = footprint.add_key(name, database, context));
         if footprint.cores.is_empty() {
             footprint.cores.insert(situation.own_core);
         }
@@ -243,17 +240,18 @@ impl<'a> Plan<'a> {
         if needs_sync || (has_stubs && !self.footprint.open_databases.is_empty()) {
             return Err(Obstacle::Lasting);
         }
-        let (mut is_locked, mut is_cold, mut bytes) = (false, false, 0);
-        if has_locks || has_stubs || self.reads_whole_keys {
+        let (mut is_locked, mut is_cold) = (false, false);
+        if has_locks || has_stubs {
             self.each_key(|name, database| {
                 let engine: &mut Engine = locks.get(index_of(name, database));
                 is_locked |= has_locks && Key::named(name, database).is_some_and(|key| engine.is_key_locked(key.whole_hash()));
                 is_cold |= has_stubs && engine.is_name_cold(name, database);
-                bytes += if self.reads_whole_keys { engine.bytes_of_name(name, database) } else { 0 };
             });
         }
+        let mut size_of = |name: &[u8], database: u8| locks.get(index_of(name, database)).bytes_of_name(name, database);
+        let bytes: usize = self.request.calls().map(|(call, words)| bytes_read(self.registry, call, words, &mut size_of)).sum();
         match () {
-            () if is_cold || bytes > WHOLE_KEYS_BYTES_MAX => Err(Obstacle::Lasting),
+            () if is_cold || bytes > READ_BYTES_MAX => Err(Obstacle::Lasting),
             () if is_locked => Err(Obstacle::Brief),
             () => Ok(()),
         }
@@ -297,27 +295,37 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Makes the client of a pop that has found nothing a waiter. `None` if only the thread can.
+    /// Makes the client of a command that has found nothing a waiter. `None` if only the thread can.
     fn park(
         &self,
         wait: Wait,
         locks: &mut Locks<'_>,
         index_of: &dyn Fn(&[u8], u8) -> usize,
+        origin: Origin,
         services: &Services,
+        ran: &mut Ran,
     ) -> Option<Effect> {
         let (client, (call, words)) = (self.waiter?, self.request.calls().next()?);
         let (mut batch, mut nothing) = (Batch::default(), Vec::new());
         batch.push(call, words);
         batch::put_timeout(call, wait.null_array, &mut nothing);
-        let command = Some(Blocking::new(self.registry, batch)).filter(Blocking::takes_elements)?;
-        let waiter = Waiter::new(client, command, wait.patience_ms, nothing);
+        let mut command = Some(Blocking::new(self.registry, batch)).filter(|command| !command.is_foreign())?;
         let mut waiters = services.current_waiters()?;
-        let deadline = waiter.deadline.filter(|&deadline| waiters.thread_wakes_at.is_none_or(|at| deadline < at));
-        waiters.thread_wakes_at = deadline.or(waiters.thread_wakes_at);
+        let mut run = |command: Batch| {
+            let mut engines = LockedRun::new(locks, index_of, origin);
+            batch::calls(&command.bytes).for_each(|(call, words)| _ = engines.call(call, words, ran));
+            std::mem::take(&mut ran.reply)
+        };
+        command.resolve_ends(|_, look| run(look)).ok()?;
+        if command.without_wait().is_some_and(|read| run(read) != nothing) {
+            return None;
+        }
+        let waiter = Waiter::new(client, command, wait.patience_ms, nothing);
+        let wakes_thread = waiters.shorten_sleep(&waiter);
         waiter.keys.iter().for_each(|key| locks.get(index_of(&key.name, key.database)).start_awaiting(key.hash()));
         waiters.insert(waiter, |_| {});
         services.count_waiters(&waiters);
-        Some(Effect::Parked { wakes_thread: deadline.is_some() })
+        Some(Effect::Parked { wakes_thread })
     }
 
     fn is_watch_broken(&self, locks: &mut Locks<'_>, index_of: &dyn Fn(&[u8], u8) -> usize, origin: Origin) -> bool {
@@ -337,17 +345,26 @@ fn each_watched_key(request: Request<'_>, watch: Option<&Watch>, mut visit: impl
     watch.iter().flat_map(|watch| watch.keys.keys()).for_each(|key| visit(&key.name, key.database));
 }
 
-/// Whether a command on several keys takes time by their size.
-fn reads_whole_keys(name: &str) -> bool {
-    matches!(name.strip_prefix(['s', 'z']), Some(rest) if ["union", "inter", "diff", "ort"].iter().any(|stem| rest.starts_with(stem)))
-        || name.starts_with("geo")
-        || matches!(name, "bitop" | "copy" | "lcs" | "mget" | "pfcount" | "pfmerge" | "rename" | "renamenx" | "zrangestore")
+/// Estimates the bytes that a command on several keys reads, if it reads keys whole. `size_of` takes a name and a database id.
+fn bytes_read(registry: &Registry, call: Call, words: &[u8], size_of: &mut dyn FnMut(&[u8], u8) -> usize) -> usize {
+    let Some(name) = registry.spec(call.number).filter(|_| call.has_more_keys).map(|spec| spec.name) else { return 0 };
+    let is = |stem: &str| name.strip_prefix(['s', 'z']).is_some_and(|rest| rest.starts_with(stem));
+    if !(["union", "inter", "diff", "ort"].into_iter().any(is) || READING_WHOLE_KEYS.contains(&name)) {
+        return 0;
+    }
+    let mut sizes = Vec::new();
+    _ = batch::each_key(registry, call, words, |database, key| sizes.push(size_of(key, database)));
+    let sources = sizes.get(usize::from(name.ends_with("store"))..).unwrap_or_default();
+    // An intersection looks the elements of its shortest key up in the others, and a difference those of its first.
+    let walked = if is("inter") { sources.iter().min() } else { sources.first().filter(|_| is("diff")) };
+    walked.map_or_else(|| sources.iter().sum(), |bytes| bytes * sources.len())
 }
 
+const READING_WHOLE_KEYS: [&str; 8] = ["bitop", "copy", "lcs", "mget", "pfcount", "pfmerge", "rename", "renamenx"];
 const OK: &[u8] = b"+OK\r\n";
 /// The time for which a request tries again, in milliseconds. On the thread it locks its keys, and others then meet those locks.
 const RETRY_MS: u64 = 8;
-/// The most bytes of the keys of a request, if a command reads them whole: about a millisecond.
-const WHOLE_KEYS_BYTES_MAX: usize = 256 << 10;
+/// The most bytes that the commands of a request read of whole keys: about a millisecond.
+const READ_BYTES_MAX: usize = 256 << 10;
 /// The longest buffer that is kept for the next reply, in bytes.
 const REPLY_KEPT_BYTES_MAX: usize = 64 << 10;

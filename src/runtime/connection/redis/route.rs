@@ -19,7 +19,7 @@ use crate::command::Call;
 use crate::engine::OWNERS_MAX;
 use crate::key::{Key, KeyName, TOGETHER};
 use crate::protocol::{Framing, Head};
-use crate::routing::Routes;
+use crate::routing::ShardId;
 use crate::runtime::connection::client::Requester;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::CoreSet;
@@ -53,10 +53,11 @@ pub(super) enum Route {
     Thread,
 }
 
-/// The needs of a request. They follow from its own words.
+/// The needs of a request. They follow from its own words and keys.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     form: Form,
+    /// The cores of its keys, and those that the blocked clients need which its writes may wake.
     pub cores: CoreSet,
     pub keys_count: usize,
     /// A key that routes a transaction to one of these cores.
@@ -156,7 +157,7 @@ pub(super) fn key_of<'a>(context: &Context, calls: impl Iterator<Item = (Call, &
 }
 
 fn is_only(cores: CoreSet, core: usize) -> bool {
-    cores.members().eq([core])
+    cores == CoreSet::only(core)
 }
 
 impl Footprint {
@@ -182,7 +183,14 @@ impl Footprint {
             *commands_count += 1;
         }
         let (registry, scripts) = (context.protocol.registry, &context.mesh.shared.services.scripts);
-        let found = batch::each_key(registry, call, words, |database, name| self.add_key(name, database, context));
+        // A blocking command only takes from its first key, or waits there.
+        let mut may_wake = !call.may_wait;
+        let found = batch::each_key(registry, call, words, |database, name| {
+            let key = self.add_key(name, database, context);
+            if std::mem::replace(&mut may_wake, true) && call.writes {
+                key.into_iter().for_each(|key| self.add_woken(key.hash, context));
+            }
+        });
         self.is_malformed |= found.is_err();
         self.needs_thread |= txn::needs_thread(context, call, words);
         match reach::of_call(registry, scripts, call, words).unwrap_or(Reach::Closed) {
@@ -192,13 +200,27 @@ impl Footprint {
         }
     }
 
-    pub fn add_key(&mut self, name: &[u8], database: u8, context: &Context) {
+    /// Returns the key, if its name is valid.
+    pub fn add_key<'n>(&mut self, name: &'n [u8], database: u8, context: &Context) -> Option<Key<'n>> {
         let key = Key::named(name, database);
-        self.cores.insert(core_of(&context.shard.routes, key));
+        let core = context.shard.routes.core_of_key(key);
+        self.cores.insert(core);
+        // The index line loads while the engines are locked.
+        key.filter(Key::is_found_undecoded).and_then(|key| context.mesh.access.prefetch_line(ShardId(core as u16), &key));
         self.meets_upstream |= key.is_some_and(|key| context.shard.engine.key_has_upstream(&key));
         self.keys_count += 1;
         if matches!(self.form, Form::Transaction { .. }) && self.first_key.is_none() {
             self.first_key = Some(KeyName { database, name: name.into() });
+        }
+        key
+    }
+
+    /// Adds the cores that the waiters of a written key need.
+    #[inline]
+    fn add_woken(&mut self, routing_hash: u64, context: &Context) {
+        let services = &context.mesh.shared.services;
+        if services.waiter_sources.may_contain(routing_hash) {
+            self.cores = self.cores.union(services.waiters().other_keys.cores_reached(routing_hash, &context.shard.routes));
         }
     }
 
@@ -208,7 +230,7 @@ impl Footprint {
         // Any name routes to the core of a database that has only one.
         self.add_key(b"-", database, context);
         if database < TOGETHER {
-            (0..context.shard.routes.cores_count()).for_each(|core| self.cores.insert(core.into()));
+            self.cores = CoreSet::all(context.shard.routes.cores_count().into());
         }
     }
 }
@@ -234,11 +256,6 @@ impl<'a> Request<'a> {
         };
         single.into_iter().chain(batch::calls(batch))
     }
-}
-
-/// A name that is no key fails in any engine.
-pub(super) fn core_of(routes: &Routes, key: Option<Key<'_>>) -> usize {
-    key.map_or(0, |key| routes.core_of(key.hash).0.into())
 }
 
 /// The most keys of a request on locked engines: about a millisecond.

@@ -3,6 +3,7 @@
 //! Lives here: the thread's share of the work, and the races between both. Not here: the rules of waiting (`queues`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
 
 use support::node::Node;
 use support::random::Random;
@@ -22,7 +23,7 @@ fn block(worker: &mut Redis, observer: &mut Redis, command: &str) {
 }
 
 #[test]
-fn pops_and_moves_on_one_core_need_no_transaction_thread() {
+fn pops_moves_and_reads_of_streams_need_no_transaction_thread() {
     let site = Site::new();
     let node = site.start("--cores 4 --durability everysec --maxmemory 64mb");
     let [mut worker, mut producer] = [(); 2].map(|()| connect(&node.server));
@@ -31,18 +32,74 @@ fn pops_and_moves_on_one_core_need_no_transaction_thread() {
         ("BRPOP high q# low 0", "MULTI; RPUSH q# a b; LLEN q#; SET s# 1; EXEC; LPOP q#", "2 2 OK; a", "q# b"),
         ("BZPOPMIN z# 100", "ZADD z# 1 a; ZCARD z#", "1; 0", "z# a 1"),
         ("BLMOVE {#}from {#}to LEFT LEFT 100", "RPUSH {#}from a; LLEN {#}from; LPOP {#}to", "1; 0; a", "a"),
+        ("BLMOVE from# to# LEFT LEFT 100", "RPUSH from# a; LPOP to#; LLEN from#", "1; a; 0", "a"),
+        ("BRPOPLPUSH jobs# own# 0", "MULTI; RPUSH jobs# a; RPUSH own# b; EXEC; LRANGE own# 0 -1", "1 1; a b", "a"),
+        ("XREAD BLOCK 100000 STREAMS old# $", "XADD old# 2-1 f v", "2-1", "old# 2-1 f v"),
+        ("XREAD BLOCK 0 STREAMS t# u# 0 $", "MULTI; XADD u# 1-1 f v; XADD t# 1-1 f w; EXEC", "1-1", "t# 1-1 f w u# 1-1 f v"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS old# >", "XADD old# 3-1 f v; XPENDING old# g", "1 3-1 3-1 c 1", "old# 3-1 f v"),
     ];
+    (0..100).for_each(|number| _ = producer.ask(&format!("XADD old{number} 1-1 f v")));
     for (wait, push, pushed, popped) in loads {
-        let before = node.server.sleeps_count("pbcache-togethe");
+        if wait.starts_with("XREADGROUP") {
+            (0..100).for_each(|number| assert_eq!(producer.ask(&format!("XGROUP CREATE old{number} g $")), "OK"));
+        }
+        let (before, start) = (node.server.sleeps_count("pbcache-togethe"), Instant::now());
         for number in (0..100).map(|number: u32| number.to_string()) {
             block(&mut worker, &mut producer, &wait.replace('#', &number));
             let answer = producer.ask(&push.replace('#', &number));
             assert!(answer.ends_with(pushed), "{push}: {answer}");
             assert_eq!(worker.answer(), popped.replace('#', &number));
         }
-        // A core that lacks a CPU for long leaves a request to the thread.
+        // A core that lacks a CPU for long leaves a request to the thread. That also polls the streams of groups every 20 ms.
+        let polling_count = if wait.starts_with("XREADGROUP") { start.elapsed().as_millis() as u64 / 5 } else { 0 };
         let count = node.server.sleeps_count("pbcache-togethe") - before;
-        assert!(count < 100, "{wait}: {count}");
+        assert!(count < 100 + polling_count, "{wait}: {count}");
+    }
+}
+
+/// Symptom: the command behind a push found the target of a blocked move empty. Cause: the transaction thread moved the element later.
+/// Cure: the push locks the engines that its waiters need, or goes to the thread itself.
+#[test]
+fn blocked_moves_have_ended_before_the_next_command_of_the_pusher() {
+    for options in ["--cores 4", "--cores 4 --crossing hop", "--cores 4 --durability always"] {
+        let site = Site::new();
+        let node = site.start(options);
+        let (address, mut producer) = (node.server.address().to_string(), connect(&node.server));
+        let pushes =
+            ["RPUSH a# x", "EVAL return(redis.call('rpush','a#','x')) 0", "BLMOVE new# a# LEFT LEFT 0", "RENAME new# a#"];
+        for (round, push) in pushes.into_iter().cycle().take(12).enumerate() {
+            let numbered = |text: &str| text.replace('#', &round.to_string());
+            let movers = ["BRPOPLPUSH a# b# 0", "BRPOPLPUSH b# c# 0"].map(|wait| Redis::waiting(&address, &numbered(wait)));
+            let answer = producer.ask(&numbered(&format!("RPUSH new# x; {push}; LLEN c#; LLEN b#; LLEN a#")));
+            assert!(answer.ends_with("; 1; 0; 0"), "{options}, {push}: {answer}");
+            assert_eq!(movers.map(|mut mover| mover.answer()), ["x"; 2]);
+        }
+    }
+}
+
+/// A write follows 32 targets, and then locks all engines.
+#[test]
+fn many_workers_with_lists_of_their_own_are_served_in_order() {
+    let server = Node::start(&["--cores", "4"]);
+    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    let workers: Vec<_> =
+        (0..40).map(|number| Redis::waiting(&address, &format!("BLMOVE jobs own{number} LEFT LEFT 0"))).collect();
+    for (number, mut worker) in workers.into_iter().enumerate() {
+        assert_eq!(producer.ask(&format!("RPUSH jobs {number}; LPOP own{number}")), format!("1; {number}"));
+        assert_eq!(worker.answer(), number.to_string());
+    }
+}
+
+/// The core that parks a consumer must tell the thread, which polls for deleted streams.
+#[test]
+fn a_consumer_that_a_core_has_parked_exists_and_learns_that_its_stream_is_gone() {
+    let server = Node::start(&["--cores", "4"]);
+    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    for number in 0..8 {
+        producer.ask(&format!("XGROUP CREATE s{number} g $ MKSTREAM"));
+        block(&mut worker, &mut producer, &format!("XREADGROUP GROUP g new BLOCK 0 STREAMS s{number} >"));
+        assert!(producer.ask(&format!("XINFO CONSUMERS s{number} g; DEL s{number}")).starts_with("name new pending 0"));
+        assert!(worker.answer().starts_with("NOGROUP"));
     }
 }
 

@@ -37,7 +37,7 @@ use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
 use crate::routing::{Reader, ShardId};
 use crate::runtime::core::blocking;
-use crate::runtime::shared::waiters::{Client, Turn, Waiter};
+use crate::runtime::shared::waiters::{Client, ReaderPlace, Turn, Waiter};
 use crate::types::blocking::{Blocking, framed, is_pop};
 
 /// A copy of the waiter that is being served.
@@ -59,15 +59,34 @@ impl Claimed {
         waiters.claim(&next.command.awaited_keys());
         Some(next)
     }
+
+    /// The same for the next reader of a stream, with its place.
+    fn next_reader(transactions: &Transactions, key: &KeyName, last: &ReaderPlace) -> Option<(ReaderPlace, Self)> {
+        let mut waiters = transactions.waiters();
+        let (place, waiter) = waiters.next_reader(key, last)?;
+        let next = Self::of(place.turn, waiter);
+        waiters.claim(&next.command.awaited_keys());
+        Some((place, next))
+    }
 }
 
-/// Ends the thread's claims, and returns the next deadline of a waiter. A core that adds an earlier one wakes the thread.
+/// Ends the thread's claims, and returns when the waiters need it next. A core that adds an earlier need wakes the thread.
 pub(super) fn prepare_to_sleep(transactions: &Transactions) -> Option<Instant> {
     let mut waiters = transactions.waiters();
     waiters.end_claims();
     waiters.is_all_claimed = transactions.has_joined || transactions.paused.is_some();
-    waiters.thread_wakes_at = waiters.next_deadline().map(|(deadline, _)| deadline);
-    waiters.thread_wakes_at
+    let polls = waiters.has_consumers() && !transactions.has_joined;
+    waiters.plan_sleep(polls.then_some(transactions.look_at))
+}
+
+/// On a standalone node, serves the waiters that the current request may have woken, if they access other keys. Nothing locks those
+/// keys, so the request's client must not get its reply before.
+pub(super) fn serve_woken(transactions: &mut Transactions) {
+    let keys = if transactions.is_ring() { Vec::new() } else { transactions.waiters().claimed_sources() };
+    if !keys.is_empty() {
+        transactions.tell_events();
+        serve(transactions, &keys);
+    }
 }
 
 /// Does the work that cores have left in the table. Takes all waiters over once the node is in a ring.
@@ -110,7 +129,12 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
     }
     let read = streams::try_first(transactions, &mut command);
     match read.unwrap_or_else(|| transactions.execute(&command.batch, &[], None, Precedence::Newcomer)) {
-        Ran::Answered(answer) => deliver(transactions, client, &command, answer),
+        Ran::Answered(answer) => {
+            if command.is_move() {
+                serve_woken(transactions);
+            }
+            deliver(transactions, client, &command, answer);
+        }
         Ran::Waits(patience_ms, nothing) => {
             let keys = insert(transactions, Waiter::new(client, command, patience_ms, nothing));
             // On a standalone node, the cores began to await the keys when they took them back.

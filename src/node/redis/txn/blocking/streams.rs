@@ -1,4 +1,4 @@
-//! Serves clients that block on streams: `XREAD` and `XREADGROUP` with `BLOCK`.
+//! Serves the clients that block on streams, with `XREAD` and `XREADGROUP`, in a ring and where the cores leave them to this thread.
 //!
 //! ```text
 //!   stream written --> waiters after 5-0 --entries--> waiters after 7-0 --nothing: skip all greater ids
@@ -9,11 +9,11 @@
 //! client: its entries stay in the stream, and stay pending. In a ring, each key's coordinator runs the command for its key, so
 //! no stream is copied between nodes.
 //!
-//! Lives here: the attempts at these commands. Not here: their effect (`types::stream`), the waiters (`table`), deadlines
+//! Lives here: the attempts at these commands. Not here: their effect (`types::stream`), the waiters (`shared::waiters`), deadlines
 //! (`blocking`).
 
 use super::{Claimed, LOOKS_MAX, deliver, finish, is_there, kind_of, remove};
-use crate::call::batch::Batch;
+use crate::call::batch::{self, Batch};
 use crate::call::words::split_first;
 use crate::call::{Answer, Kind, Protocol};
 use crate::command::Call;
@@ -22,33 +22,20 @@ use crate::node::control::patiently;
 use crate::node::redis::txn::{Precedence, Ran, Transactions, ring};
 use crate::resp::errors::{self, ErrorCode, ErrorKind};
 use crate::runtime::core::blocking;
-use crate::runtime::shared::waiters::Turn;
+use crate::runtime::shared::waiters::ReaderPlace;
 use crate::types::blocking::{Blocking, Want, batch_of, framed};
 use crate::types::stream::{Id, LOOK, Request};
 
-/// Makes the first attempt at a command, and rewrites it for later attempts: each `$` becomes the stream's current last id.
+/// Makes the first attempt at a command, and rewrites it for later attempts. `None` unless it is a valid read of streams.
 pub(super) fn try_first(transactions: &mut Transactions, command: &mut Blocking) -> Option<Ran> {
     let now_ms = transactions.cores.shared.clock.now().unix_ms;
-    let (ran, batch) = command.with_request(now_ms, |call, request| {
-        if transactions.is_ring() && is_refused(transactions, call, request) {
-            return (Ran::Answered(ring::REFUSED.to_vec()), None);
-        }
-        let resolve = |(key, start): (&&[u8], &&[u8])| match *start {
-            b"$" if request.group.is_none() => last_id(transactions, call, key),
-            start => Ok(start.to_vec()),
-        };
-        let starts: Vec<Vec<u8>> = match request.keys.iter().zip(request.starts).map(resolve).collect() {
-            Ok(starts) => starts,
-            Err(answer) => return (Ran::Answered(answer), None),
-        };
-        let starts: Vec<&[u8]> = starts.iter().map(Vec::as_slice).collect();
-        let request = Request { starts: &starts, ..request };
-        (read_or_wait(transactions, call, request), Some(request.with_words(|words| batch_of(call, words))))
-    })?;
-    if let Some(batch) = batch {
-        command.batch = batch;
+    if command.with_request(now_ms, |call, request| transactions.is_ring() && is_refused(transactions, call, request))? {
+        return Some(Ran::Answered(ring::REFUSED.to_vec()));
     }
-    Some(ran)
+    if let Err(answer) = command.resolve_ends(|key, look| run_look(transactions, key, &look)) {
+        return Some(Ran::Answered(answer));
+    }
+    command.with_request(now_ms, |call, request| read_or_wait(transactions, call, request))
 }
 
 fn read_or_wait(transactions: &mut Transactions, call: Call, request: Request<'_>) -> Ran {
@@ -75,10 +62,10 @@ pub(in crate::node::redis::txn) fn serve(transactions: &mut Transactions, keys: 
 fn with_news<'k>(transactions: &Transactions, keys: &'k [KeyName]) -> Vec<&'k KeyName> {
     let mut probes = Vec::new();
     for key in keys {
-        let mut from = FIRST;
-        while let Some((want, ..)) = transactions.waiters().next_reader(key, &from) {
-            from = beyond(&want);
-            probes.push((key, want));
+        let mut from = ReaderPlace::FIRST;
+        while let Some((place, _)) = transactions.waiters().next_reader(key, &from) {
+            from = place.beyond();
+            probes.push((key, place.want));
         }
     }
     let probe = |(key, want): &(&'k KeyName, Want)| {
@@ -95,20 +82,12 @@ fn with_news<'k>(transactions: &Transactions, keys: &'k [KeyName]) -> Vec<&'k Ke
     keys
 }
 
-/// The position after all waiters that will find nothing if a waiter with this `want` finds nothing.
-fn beyond(want: &Want) -> (Want, Turn) {
-    (want.clone().max(Want::Behind(Id::MAX)), Turn::LAST)
-}
-
 fn serve_key(transactions: &mut Transactions, key: &KeyName) {
-    let mut from = FIRST;
+    let mut from = ReaderPlace::FIRST;
     let mut shared: Option<(Batch, Vec<u8>)> = None;
-    let next = |transactions: &Transactions, from: &(Want, Turn)| {
-        transactions.waiters().next_reader(key, from).map(|(want, turn, waiter)| (want, Claimed::of(turn, waiter)))
-    };
-    while let Some((want, Claimed { turn, client, command })) = next(transactions, &from) {
-        from = (want.clone(), turn);
-        let is_group = matches!(want, Want::Group(..));
+    while let Some((place, Claimed { turn, client, command })) = Claimed::next_reader(transactions, key, &from) {
+        from = place;
+        let is_group = command.is_consumer();
         if is_group && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
@@ -116,7 +95,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName) {
         transactions.asking = Some(client);
         let known = shared.take().filter(|(batch, _)| *batch == command.batch).map(|(_, answer)| answer);
         let Some(answer) = known.or_else(|| try_again(transactions, &command, key)) else {
-            from = beyond(&want);
+            from = from.beyond();
             continue;
         };
         if is_group {
@@ -210,16 +189,14 @@ fn ask<'a>(transactions: &Transactions, commands: impl Iterator<Item = (Call, &'
     answers
 }
 
-/// Reads the last id of a stream, as a command argument. The error is the client's reply.
-fn last_id(transactions: &mut Transactions, call: Call, key: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
-    let (call, words) = (reading_call(transactions, call, LOOK), [LOOK.as_bytes(), key]);
-    let answer = match transactions.is_ring() {
-        true => ask(transactions, [(call, key, framed(&words))].into_iter()).concat(),
-        false => match transactions.execute(&batch_of(call, &words), &[], None, Precedence::Waiter { target: None }) {
-            Ran::Answered(answer) | Ran::Waits(_, answer) => answer,
-        },
-    };
-    split_first(&answer, false).map(|(id, _)| id.to_vec()).ok_or(answer)
+/// Executes a command that reads the key with this name, and returns its reply.
+fn run_look(transactions: &mut Transactions, key: &[u8], look: &Batch) -> Vec<u8> {
+    if transactions.is_ring() {
+        return ask(transactions, batch::calls(&look.bytes).map(|(call, words)| (call, key, words.to_vec()))).concat();
+    }
+    let (Ran::Answered(answer) | Ran::Waits(_, answer)) =
+        transactions.execute(look, &[], None, Precedence::Waiter { target: None });
+    answer
 }
 
 fn reading_call(transactions: &Transactions, beside: Call, name: &str) -> Call {
@@ -246,6 +223,3 @@ fn null(call: Call) -> Vec<u8> {
 fn is_null(answer: &[u8]) -> bool {
     matches!(answer, b"*-1\r\n" | b"_\r\n")
 }
-
-/// The position before all waiters of a stream.
-const FIRST: (Want, Turn) = (Want::Behind(Id::MIN), Turn::FIRST);

@@ -6,12 +6,11 @@
 //!
 //! The cores do not coordinate, so the client's core admits the transaction for all of them: memory is not short, and their disks take
 //! writes. Each part then passes those limits. Otherwise the transaction takes the general way (`redis::multi_core`). So does
-//! one with a watch, a script or a multi-key command.
+//! one with a watch, a script, a multi-key command, or a key of a blocked client.
 //!
 //! Lives here: the admission, and the parts. Not here: the route (`redis::route`), staging and executing the parts (`pipeline_order`, `sequencer`).
 
 use std::io::Write;
-use std::sync::atomic::Ordering::Relaxed;
 
 use arrayvec::ArrayVec;
 
@@ -102,18 +101,16 @@ fn stage_call(
     });
 }
 
-/// Whether no core would delay a command, and no blocked move would see the commands one by one: a core's part
-/// stops at a key whose blocked clients are being served.
+/// Whether no core would delay a command.
 fn may_split(context: &Context) -> bool {
     pipeline_order::is_kept(context)
-        && context.mesh.shared.services.blocked_moves_count.load(Relaxed) == 0
         && context.shard.engine.takes_parts()
         && !context.mesh.shared.services.scripts.runs.has_busy()
 }
 
 /// Adds a part for each command. `None` unless each command has one key, and is an admitted write or has a short reply.
 fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts<'t>) -> Option<()> {
-    let (mut bytes, mut repeats_key, mut admitted_database) = (0, false, None);
+    let (mut bytes, mut admitted_database) = (0, None);
     for (call, words) in transaction.calls() {
         bytes = Some(bytes + words.len()).filter(|bytes| *bytes <= limits::OUTPUT_TURN_BYTES_MAX)?;
         let set = plain_set(call, words, context);
@@ -124,13 +121,12 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
             let has_room = is_known || context.shard.engine.has_room_for_parts(call.database);
             (has_room && context.mesh.sequencer.takes_writes(context.shard.routes.core_of(routing_hash))).then_some(())?;
         }
+        // A blocked client would see the commands one by one.
+        (!context.mesh.shared.services.keys_of_waiters.may_contain(key_hash)).then_some(())?;
         let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
-        repeats_key |= role == Role::SameKey;
         parts.try_push(Part { key_hash, role, set }).ok()?;
     }
-    // A second command on a key would release the lock that lets blocked clients go before later ones.
-    let ends_hold = repeats_key && context.mesh.shared.services.awaited_keys_count.load(Relaxed) > 0;
-    (!ends_hold).then_some(())
+    Some(())
 }
 
 #[inline]
