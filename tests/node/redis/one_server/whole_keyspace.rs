@@ -50,12 +50,12 @@ fn the_size_of_a_large_database_counts_all_keys_of_an_mset_or_none() {
     let (mut writer, mut client) = (connect(&server), connect(&server));
     let others: String = (0..25_000).map(|number| format!(" other{number} v")).collect();
     assert_eq!(client.ask(&format!("MSET{others}")), "OK");
-    let change = vec![format!("{}; DEL{}", mset(16, "v"), keys(16)); 10].join("; ");
+    let changes = [mset(16, "v"), format!("DEL{}", keys(16))];
     std::thread::scope(|scope| {
         let counting =
             scope.spawn(|| (0..300).map(|_| client.ask("DBSIZE")).find(|count| count != "25000" && count != "25016"));
         while !counting.is_finished() {
-            writer.ask(&change);
+            changes.iter().for_each(|change| _ = writer.ask(change));
         }
         assert_eq!(counting.join().unwrap(), None);
     });
