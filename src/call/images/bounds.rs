@@ -64,7 +64,7 @@ pub(crate) struct Bounds {
     pub collection_bytes_max: usize,
     /// Bytes by which the values may still grow together.
     pub spare_bytes: usize,
-    /// Memory is nearly full or the disk is behind, so a write that was not admitted beforehand must ask its core.
+    /// Memory is nearly full, so a write that was not admitted beforehand must ask its core.
     pub is_tight: bool,
 }
 

@@ -377,7 +377,7 @@ impl Engine {
     }
 
     /// Checks only the memory, for a command that has passed the disk's check of `admit` already.
-    pub(in crate::engine) fn admit_bytes(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
+    pub(crate) fn admit_bytes(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
         // If items may be evicted, each write frees its own memory.
         if self.evicts_for(database) && self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max() {
             return Ok(());

@@ -50,6 +50,11 @@ impl Engine {
         self.flash.as_ref().is_some_and(|flash| flash.holdings.values_count > 0)
     }
 
+    /// Whether any value of the database with this id is cold.
+    pub(crate) fn has_stubs_in(&self, database: u8) -> bool {
+        self.flash.as_ref().is_some_and(|flash| flash.holdings.values_counts[usize::from(database)] > 0)
+    }
+
     /// Finds the item of a key like `find`, for a command that needs its value.
     #[inline]
     pub(in crate::engine) fn find_value(&mut self, hash: u64, key: &[u8], now: Timestamp) -> Result<Option<Found>, Refusal> {

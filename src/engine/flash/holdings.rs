@@ -17,6 +17,7 @@ use super::regions::{Lane, Regions};
 use super::stub::Stub;
 use crate::engine::Engine;
 use crate::engine::store::segment::Queue;
+use crate::key::database_of;
 use crate::time::Timestamp;
 
 /// The regions in which one shard has values.
@@ -29,6 +30,8 @@ pub(super) struct Holdings {
     /// Empty regions that may not be reused yet, oldest first.
     releases: VecDeque<Release>,
     pub values_count: u64,
+    /// The same, by the id of the database.
+    pub values_counts: Box<[u64; 256]>,
     pub live_bytes: u64,
     kept_bytes: u64,
     /// This shard's part of `Regions::kept_bytes`.
@@ -59,6 +62,7 @@ impl Holdings {
             emptied: Vec::new(),
             releases: VecDeque::new(),
             values_count: 0,
+            values_counts: Box::new([0; 256]),
             live_bytes: 0,
             kept_bytes: 0,
             published_kept_bytes: 0,
@@ -96,15 +100,17 @@ impl Holdings {
         true
     }
 
-    /// Counts a stub that enters a record.
-    pub fn add(&mut self, stub: &Stub) {
+    /// Counts a stub that enters the record of this key.
+    pub fn add(&mut self, stub: &Stub, key: &[u8]) {
         self.values_count += 1;
+        self.values_counts[usize::from(database_of(key).0)] += 1;
         self.count(stub, stub.stored_bytes as i32);
     }
 
-    /// Counts a stub that leaves its record.
-    pub fn remove(&mut self, stub: &Stub) {
+    /// Counts a stub that leaves the record of this key.
+    pub fn remove(&mut self, stub: &Stub, key: &[u8]) {
         self.values_count -= 1;
+        self.values_counts[usize::from(database_of(key).0)] -= 1;
         self.count(stub, -(stub.stored_bytes as i32));
     }
 

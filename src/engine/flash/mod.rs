@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use crate::arena::Arena;
+use crate::key::database_of;
 pub(crate) use crate::resp::errors::{FLASH_SLOW as SLOW, FLASH_UNREADABLE as UNREADABLE, FLASH_UNWRITABLE as UNWRITABLE};
 use crate::time::Timestamp;
 
@@ -271,15 +272,18 @@ impl Engine {
     /// Checks the balance: each region's live bytes are the lengths of the stubs that point into it. For tests: O(items).
     pub(in crate::engine) fn verify_flash(&self) {
         let Some(flash) = &self.flash else { return };
-        let mut stubs = Vec::new();
+        let (mut stubs, mut counts) = (Vec::new(), [0; 256]);
         for line in 0..self.index.count {
             self.index.visit_line(line, |slot| {
-                let stub = self.log.record(slot.location()).stub();
+                let record = self.log.record(slot.location());
+                let stub = record.stub();
+                counts[usize::from(database_of(record.key()).0)] += u64::from(stub.is_some());
                 assert!(stub.is_none() || self.queue_of(slot.location()).is_cold(), "cleaning would miss this stub");
                 stubs.extend(stub);
             });
         }
         flash.holdings.verify(&mut stubs);
+        assert_eq!(*flash.holdings.values_counts, counts);
     }
 }
 

@@ -221,7 +221,7 @@ impl Engine {
         let room = self.log.room_mut(target, shape.record_bytes());
         shape.write(room, &key, stamp);
         room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
-        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub));
+        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub, &key));
         self.replace_record(found, target);
         self.note_buffered(target, stub);
     }
@@ -239,7 +239,7 @@ impl Engine {
     pub(in crate::engine) fn release_value(&mut self, location: Location) {
         match (self.log.record(location).stub(), &mut self.flash) {
             (Some(_), _) if FlashMistake::StubNotReleased.is_planted() => {}
-            (Some(stub), Some(flash)) => flash.holdings.remove(&stub),
+            (Some(stub), Some(flash)) => flash.holdings.remove(&stub, self.log.record(location).key()),
             _ => self.log.remove_extent(location),
         }
     }
@@ -256,7 +256,7 @@ impl Engine {
         let room = self.log.room_mut(target, shape.record_bytes());
         shape.write(room, write.key, write.stamp(version));
         room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
-        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub));
+        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub, write.key));
         self.link(write, target);
         Ok(version)
     }

@@ -70,14 +70,8 @@ pub(super) fn run_allowed(
         if let Some(forbidden) = batch.iter().position(|request| !is_allowed(request)) {
             batch.truncate(forbidden);
         }
-        let pinned = &context.mesh.shared.databases.pinned;
-        if pinned.has_prefixes() {
-            batch.truncate(super::pins::count_without(pinned, &batch));
-        }
-        let (ordered, database) = (&context.protocol.numbers.ordered, client.session.database());
-        if ordered.is_on() {
-            batch.truncate(batch.iter().take_while(|request| ordered.place_of(database, request.name).is_none()).count());
-        }
+        let database = client.session.database();
+        batch.truncate(count_undiverted(&batch, database, context));
         // End the batch before an `MGET`, so that the next round tries it, unless that attempt has just failed.
         let next_mget = takes_snapshots.then(|| batch.iter().position(mget::begins)).flatten().filter(|&index| index > 0);
         batch.truncate(next_mget.unwrap_or(count));
@@ -106,6 +100,15 @@ pub(super) fn run_allowed(
             return Outcome::Done;
         }
     }
+}
+
+/// Counts the leading requests whose keys stay in the client's database. A prefix can put a key into a pinned or an ordered one.
+#[inline(always)]
+pub(super) fn count_undiverted(batch: &[Request<'_>], database: u8, context: &Context) -> usize {
+    let (pinned, ordered) = (&context.mesh.shared.databases.pinned, &context.protocol.numbers.ordered);
+    let count = if pinned.has_prefixes() { super::pins::count_without(pinned, batch) } else { batch.len() };
+    let is_unordered = |request: &&Request<'_>| ordered.place_of(database, request.name).is_none();
+    if ordered.is_on() { batch[..count].iter().take_while(is_unordered).count() } else { count }
 }
 
 /// Passes requests to the observer, until it has its sample.

@@ -18,8 +18,16 @@ mod transactions;
 
 use std::ops::Range;
 
+use pbcache::key::Key;
+use pbcache::routing::Routes;
 use support::node::{Client, Node};
 use support::uring;
+
+/// A key of this core of two.
+pub fn key_of(core: u16) -> String {
+    let is_there = |name: &String| Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash).0 == core;
+    (0..100).map(|number| format!("k{number}")).find(is_there).unwrap()
+}
 
 /// Words as an array of RESP.
 fn array(words: &[&str]) -> String {

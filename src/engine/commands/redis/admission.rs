@@ -49,9 +49,7 @@ impl Engine {
             collection_bytes_max: self.collection_bytes_max(Kind::LIST),
             spare_bytes,
             // The spare bytes include one overdraft.
-            is_tight: spare_bytes < 2 * self.overdraft_bytes_max()
-                || self.arena.excess_bytes() > 0
-                || self.may_write().is_err(),
+            is_tight: spare_bytes < 2 * self.overdraft_bytes_max() || self.arena.excess_bytes() > 0,
         }
     }
 

@@ -401,7 +401,7 @@ impl Engine {
 
     /// The error for a command or a transaction that may not write the keys that it names. A delete cannot be refused later.
     fn refusal_of_call(&self, call: Call, words: Value<'_>) -> Option<&'static str> {
-        if !call.writes {
+        if !call.writes || self.unsaved.is_none() {
             return None;
         }
         let words = &*words.joined();

@@ -21,6 +21,7 @@ use crate::protocol::{self, Head};
 use crate::routing::Place;
 use crate::runtime::connection::client::ClientState;
 use crate::runtime::connection::direct;
+use crate::runtime::connection::fast_path::count_undiverted;
 use crate::runtime::connection::prefetch::{Target, Targets};
 use crate::runtime::context::Context;
 
@@ -42,11 +43,7 @@ pub(in crate::runtime::connection) fn begins(request: &Request<'_>) -> bool {
 /// Whether a Redis client's next `MGET` is worth an attempt.
 #[inline]
 pub(in crate::runtime::connection) fn is_possible(client: &ClientState, context: &Context) -> bool {
-    client.replies.is_empty()
-        && pipeline_order::is_kept(context)
-        && !context.mesh.shared.databases.pinned.has_prefixes()
-        && !context.protocol.numbers.ordered.is_on()
-        && !context.mesh.shared.services.scripts.runs.has_busy()
+    client.replies.is_empty() && pipeline_order::is_kept(context) && !context.mesh.shared.services.scripts.runs.has_busy()
 }
 
 /// Answers the `MGET` at the front of `input`, and returns the request's length. `None` if there is none, or it must be staged.
@@ -67,7 +64,7 @@ pub(in crate::runtime::connection) fn answer(
         let (mut batch, count_max) = (Batch::new(), (count - progress.keys_count).min(BATCH_COMMANDS_MAX));
         progress.input_bytes += fast_path::parse(&mut client.session, &input[progress.input_bytes..], count_max, &mut batch);
         first = first.or(batch.first().copied());
-        is_whole = batch.len() == count_max
+        is_whole = count_undiverted(&batch, client.session.database(), context) == count_max
             && batch.iter().all(is_allowed)
             && read(client, &batch, &mut progress, context, output).is_some()
             && output.total_bytes() <= output_end;

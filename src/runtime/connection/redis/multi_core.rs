@@ -233,11 +233,13 @@ impl<'a> Plan<'a> {
             if self.footprint.open_databases.iter().any(|&database| engine.has_loans_in(database)) {
                 return Err(Obstacle::Brief);
             }
+            if self.footprint.open_databases.iter().any(|&database| engine.has_stubs_in(database)) {
+                return Err(Obstacle::Lasting);
+            }
             (has_locks, has_stubs) = (has_locks | engine.has_locked_keys(), has_stubs | engine.has_stubs());
         }
         // The thread syncs the target of a RENAME before it deletes the source, which is in another log.
-        let needs_sync = self.renames && self.footprint.cores.count() > 1 && locks.first().has_journal();
-        if needs_sync || (has_stubs && !self.footprint.open_databases.is_empty()) {
+        if self.renames && self.footprint.cores.count() > 1 && locks.first().has_journal() {
             return Err(Obstacle::Lasting);
         }
         let (mut is_locked, mut is_cold) = (false, false);

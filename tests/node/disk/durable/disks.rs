@@ -14,6 +14,7 @@ use support::uring;
 use support::wait::until;
 
 use super::{IOS, PATIENCE, Redis, Site};
+use crate::redis::key_of;
 
 /// Lets the disk hang, and returns when something waits for it: the write of `send`, or now and then the log's own work.
 fn hang(site: &Site, send: impl FnOnce()) {
@@ -236,4 +237,24 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     let mut client = Redis::connect(&server);
     assert!((0..count).all(|key| client.ask(&format!("GET {key}")) == value));
     assert_eq!(client.ask("GET again"), "1");
+}
+
+/// Symptom: a script had written its first key, and failed at the second. Beside a long list, it also waited 5 s for a healthy disk.
+/// Cause: each write asked its own disk, with all keys locked, and cleaning needed the list. Cure: one decision before the first lock.
+#[test]
+#[ignore = "slow"]
+fn a_script_writes_nothing_while_the_disk_of_one_key_is_behind() {
+    let site = Site::new();
+    let server = site.start("--durability everysec --cores 2");
+    let (mut client, value) = (Redis::connect(&server), "v".repeat(50_000));
+    let [idle, behind] = [0, 1].map(key_of);
+    site.switch("hang", true);
+    assert!((0..500).any(|key| client.ask(&format!("SET {{{behind}}}{key} {value}")).starts_with("MISCONF")));
+    let script = format!("EVAL redis.call('set',KEYS[1],1)redis.call('set',KEYS[2],1)return(7) 2 {idle} {behind}");
+    let exists = format!("EXISTS {idle} {behind}");
+    assert!(client.ask(&script).starts_with("MISCONF"));
+    assert_eq!(client.ask(&exists), "0");
+    site.switch("hang", false);
+    until(|| client.ask(&script) == "7");
+    assert_eq!(client.ask(&exists), "2");
 }

@@ -6,24 +6,18 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use pbcache::key::Key;
-use pbcache::routing::Routes;
 use support::random::Random;
 use support::redis::Redis;
 use support::wait::until;
 
 use super::{connect, start, start_with_shard_ports};
 use crate::disk::folder::Site;
+use crate::flash::FlashFile;
+use crate::redis::key_of;
 
 pub(super) fn statistic(client: &mut Redis, name: &str) -> u64 {
     let info = client.ask("INFO stats");
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
-}
-
-/// A key of this core of two.
-fn key_of(core: u16) -> String {
-    let is_there = |name: &String| Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash).0 == core;
-    (0..100).map(|number| format!("k{number}")).find(is_there).unwrap()
 }
 
 #[test]
@@ -58,6 +52,22 @@ fn transactions_scripts_and_pops_need_no_transaction_thread() {
         let count = node.server.sleeps_count("pbcache-togethe") - before;
         assert!(count < 100, "{line}: {count}");
     }
+}
+
+#[test]
+fn cold_values_of_another_database_send_no_script_to_the_thread() {
+    let file = FlashFile::new();
+    let node = file.start_cold(&["--cores", "2"]);
+    let mut client = Redis::connect(&node.address().to_string());
+    let script = client.call(&["SCRIPT", "LOAD", "return redis.call('get', 'k' .. 1)"]);
+    client.ask(&format!("{}; SELECT 1", super::mset(8, "cold")));
+    let spills = format!("SELECT 0; EXISTS{}; SELECT 1; INFO flash", super::keys(8));
+    until(|| client.ask(&spills).contains("flash_values:8"));
+    let before = node.sleeps_count("pbcache-togethe");
+    (0..200).for_each(|_| assert_eq!(client.ask(&format!("EVALSHA {script} 0")), "nil"));
+    let count = node.sleeps_count("pbcache-togethe") - before;
+    assert!(count < 100, "{count}");
+    assert_eq!(client.ask(&format!("SELECT 0; EVALSHA {script} 0")), "OK; cold");
 }
 
 #[test]

@@ -7,10 +7,10 @@
 //! A core lends a large structure itself, not a copy. So a command costs the same whatever the structure's length, and a script's
 //! writes stay even if the script is killed.
 //!
-//! Lives here: the borrowed keys, and the script's memory. Not here: moving keys between threads (`node::redis::txn::local`), the
+//! Lives here: the borrowed keys, and the admission of the script's writes. Not here: moving keys between threads (`node::redis::txn::local`), the
 //! choice of keys to prefetch (`predicted_keys`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::super::{Precedence, Transactions, engines, watches};
 use super::predicted_keys::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
-use crate::call::batch::{self, Batch};
+use crate::call::batch::{self, Batch, reach};
 use crate::call::images::Growth;
 use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
 use crate::call::words::with_words;
@@ -40,6 +40,8 @@ struct Loans<'t> {
     /// Those of them whose values could not be read from flash, each with its error.
     unread: BTreeMap<KeyName, &'static str>,
     allowance: Allowance,
+    /// The answer of the disks to all writes of the request.
+    disks: Result<(), Fault>,
     start: Timestamp,
     /// `None` unless the script is open.
     lesson: Option<Lesson>,
@@ -98,9 +100,15 @@ pub fn execute(
     precedence: Precedence,
 ) -> Vec<u8> {
     let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
-    let (mut keys, lesson) = (transactions.keys_with_watched(batch, watched), Lesson::begin(transactions, batch));
-    keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| transactions.with_core(key)));
+    let mut keys = transactions.keys_with_watched(batch, watched);
+    let disks = await_disks(transactions, &written_cores(transactions, batch, &keys), precedence);
     let (demand, mut copies) = (Demand { has_script: true, ..Demand::of(transactions.registry, batch) }, Copies::default());
+    // A script alone may only read, so it runs in any case.
+    if demand.writes && disks == Err(Fault::Line(DISK_SLOW)) {
+        return format!("-{DISK_SLOW}\r\n").into_bytes();
+    }
+    let lesson = Lesson::begin(transactions, batch);
+    keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| transactions.with_core(key)));
     match local::borrow(transactions, &keys, &demand, precedence) {
         Ok(images) => copies.add(keys.keys(), images),
         Err(answer) => return answer,
@@ -112,7 +120,7 @@ pub fn execute(
     let (start, start_ms) = (clock.now(), &services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
-    let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, start, lesson, reads };
+    let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, disks, start, lesson, reads };
     let mut stage = Stage { now: start, ..Stage::new(loans, copies) };
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
@@ -125,6 +133,32 @@ pub fn execute(
         lesson.end(transactions);
     }
     if is_whole { answer } else { STORED_IN_PART_REPLY.to_vec() }
+}
+
+/// The cores on which a request with these declared keys may write.
+fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<KeyName, usize>) -> BTreeSet<usize> {
+    let reach = reach::of_batch(transactions.registry, &transactions.cores.shared.services.scripts, batch);
+    match () {
+        () if !batch::calls(&batch.bytes).any(|(call, _)| call.writes) => BTreeSet::new(),
+        () if reach == Some(Reach::Closed) => keys.values().copied().collect(),
+        () => (0..transactions.cores.inboxes.len()).collect(),
+    }
+}
+
+/// Decides whether the disks of these cores take a request's writes, and waits while one is behind. No key may be locked meanwhile: the
+/// log may have to copy it before it has room again.
+fn await_disks(transactions: &Transactions, cores: &BTreeSet<usize>, precedence: Precedence) -> Result<(), Fault> {
+    let (runs, mut patience) = (&transactions.cores.shared.services.scripts.runs, local::Patience::new());
+    loop {
+        let asked: Vec<_> = cores.iter().filter(|&&core| !runs.is_busy(core as u16)).map(|&core| (core, ())).collect();
+        let faults = engines::ask(transactions, asked.into_iter(), |engine, (), _| engine.may_write().err());
+        match faults.into_iter().flatten().min_by_key(|fault| *fault == Fault::Busy) {
+            Some(Fault::Busy) if precedence != Precedence::Newcomer => return Ok(()),
+            Some(Fault::Busy) if patience.waits_out(transactions, cores.iter().copied(), &Fault::Line(DISK_SLOW)) => {}
+            Some(Fault::Busy) => return Err(Fault::Line(DISK_SLOW)),
+            failure => return failure.map_or(Ok(()), Err),
+        }
+    }
 }
 
 impl Loans<'_> {
@@ -180,7 +214,12 @@ impl Source for Loans<'_> {
         keys[..wanted_count].iter().find_map(|key| self.unread.get(key)).map_or(Ok(()), |line| Err(Fault::Line(line)))
     }
 
+    fn may_write(&self) -> Result<(), Fault> {
+        self.disks.clone()
+    }
+
     fn admit(&mut self, step: &Step<'_>, database: u8, copies: &mut Copies) -> Result<(), Fault> {
+        self.may_write()?;
         let (Some(images), Some(name)) = (copies.images.get_mut(&database), step.first_key()) else { return Ok(()) };
         let bytes: usize = step.words.iter().map(|word| word.len()).sum();
         let grows = step.spec.flags & flag::DENYOOM != 0;
@@ -193,9 +232,9 @@ impl Source for Loans<'_> {
         };
         let Some(bounds) = &mut images.bounds else { return Ok(()) };
         bounds.spare_bytes = bounds.spare_bytes.min(COPIES_BYTES_MAX.max(bounds.collection_bytes_max));
-        if bounds.is_tight {
+        if bounds.is_tight && grows && !step.must_go_on {
             let core = self.transactions.core_of(&KeyName { database, name: name.into() });
-            ask_for_room(self.transactions, core, database, (grows && !step.must_go_on).then_some(bytes))?;
+            ask_for_room(self.transactions, core, database, bytes)?;
         }
         // The copies count only values that are replaced; a large structure grows in place.
         match is_too_long {
@@ -207,15 +246,12 @@ impl Source for Loans<'_> {
     }
 }
 
-/// Waits until a core may write, and has memory for `bytes` more in a database.
-pub(super) fn ask_for_room(transactions: &Transactions, core: usize, database: u8, bytes: Option<usize>) -> Result<(), Fault> {
+/// Waits until a core has memory for `bytes` more in a database.
+pub(super) fn ask_for_room(transactions: &Transactions, core: usize, database: u8, bytes: usize) -> Result<(), Fault> {
     if transactions.cores.shared.services.scripts.runs.is_busy(core as u16) {
         return Err(Fault::Line(BUSY));
     }
-    let question = move |engine: &mut Engine, (), now| {
-        let may_write = engine.may_write().map_err(|fault| if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault });
-        Some(may_write.and_then(|()| bytes.map_or(Ok(()), |bytes| engine.admit(bytes, database, now))))
-    };
+    let question = move |engine: &mut Engine, (), now| Some(engine.admit_bytes(bytes, database, now));
     let mut patience = local::Patience::new();
     loop {
         match engines::ask(transactions, once((core, ())), question).pop().flatten().unwrap_or(Err(Fault::Full)) {

@@ -51,6 +51,11 @@ trait Source {
     /// Adds copies of these keys, and perhaps of others.
     fn bring(&mut self, keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault>;
 
+    /// Whether the disks take the request's writes.
+    fn may_write(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Rejects a write if there is no memory for it, or the disk cannot take it. Its keys are already fetched.
     fn admit(&mut self, _step: &Step<'_>, _database: u8, _copies: &mut Copies) -> Result<(), Fault> {
         Ok(())
@@ -249,7 +254,8 @@ impl<S: Source> Host for Stage<S> {
         if self.source.transactions().is_ring() {
             Ok(())
         } else {
-            local::ask_for_room(self.source.transactions(), 0, self.database, Some(0))
+            self.source.may_write()?;
+            local::ask_for_room(self.source.transactions(), 0, self.database, 0)
         }
     }
 }
