@@ -52,7 +52,8 @@ pub fn rows(options: &SetupsOptions) -> Result<Vec<Row>, String> {
     let store_loads = [&SET, &SET_EX, &HSET, &HGETALL, &MULTI, &WATCH, &SCRIPT, &QUEUE, &SET_IN_DATABASE_1];
     rows.extend(store_loads.map(|commands| beside_valkey(store, commands)));
     rows.push(cost(mixed, Load::LookAside, System::Pbcache(Setup { cores: mixed.cores, ..cache })));
-    rows.extend([&SET_EX, &MULTI, &QUEUE].map(|commands| cost(mixed, Load::Redis(commands), System::Pbcache(store))));
+    let mixed_loads = [&SET_EX, &MULTI, &WATCH, &SCRIPT, &QUEUE];
+    rows.extend(mixed_loads.map(|commands| cost(mixed, Load::Redis(commands), System::Pbcache(store))));
     rows.push(beside_memcached(pool, Load::LookAside));
     rows.extend(options.cores.is_none().then(|| beside_memcached(POOL_8_CORES, Load::LookAside)));
     rows.extend([&GET, &SET].map(|commands| beside_valkey(cluster, commands)));
