@@ -193,11 +193,13 @@ const WATCH: Commands = Commands {
     ]],
     ..SET
 };
-/// Adds a job, as the libraries of queues do. The list and the counter are common to all clients.
+/// Adds a job, as the libraries of queues do. The list and the counter are common to all clients. The list is emptied now and then,
+/// or it would outgrow a small node.
 const SCRIPT: Commands = Commands {
     name: "script on three keys",
     script: Some(
-        "redis.call('HSET', KEYS[1], 'field', ARGV[1]) redis.call('LPUSH', KEYS[2], KEYS[1]) return redis.call('INCR', KEYS[3])",
+        "redis.call('HSET', KEYS[1], 'field', ARGV[1]) redis.call('LPUSH', KEYS[2], KEYS[1]) \
+         local count = redis.call('INCR', KEYS[3]) if count % 200000 == 0 then redis.call('DEL', KEYS[2]) end return count",
     ),
     connections: &[&[Step { command: "EVALSHA DIGEST 3 hash:# jobs jobs_count VALUE", reply: ":" }]],
     ..HSET
