@@ -239,22 +239,23 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     assert_eq!(client.ask("GET again"), "1");
 }
 
-/// Symptom: a script had written its first key, and failed at the second. Beside a long list, it also waited 5 s for a healthy disk.
-/// Cause: each write asked its own disk, with all keys locked, and cleaning needed the list. Cure: one decision before the first lock.
+/// Symptom: scripts that pushed to a long list got `MISCONF` from a healthy disk. Cause: each write waited for the disk with all keys
+/// locked, and the log had to copy the list first. Cure: one decision before the first lock.
 #[test]
 #[ignore = "slow"]
-fn a_script_writes_nothing_while_the_disk_of_one_key_is_behind() {
+fn a_script_waits_for_the_disks_before_it_locks_a_key() {
     let site = Site::new();
     let server = site.start("--durability everysec --cores 2");
-    let (mut client, value) = (Redis::connect(&server), "v".repeat(50_000));
-    let [idle, behind] = [0, 1].map(key_of);
+    let ([mut client, mut witness], value) = ([&server; 2].map(Redis::connect), "v".repeat(50_000));
+    let [first, second] = [0, 1].map(key_of);
     site.switch("hang", true);
-    assert!((0..500).any(|key| client.ask(&format!("SET {{{behind}}}{key} {value}")).starts_with("MISCONF")));
-    let script = format!("EVAL redis.call('set',KEYS[1],1)redis.call('set',KEYS[2],1)return(7) 2 {idle} {behind}");
-    let exists = format!("EXISTS {idle} {behind}");
+    assert!((0..500).any(|key| client.ask(&format!("SET {{{second}}}{key} {value}")).starts_with("MISCONF")));
+    let script = format!("EVAL redis.call('set',KEYS[1],1)redis.call('set',KEYS[2],1)return(7) 2 {first} {second}");
+    let exists = format!("EXISTS {first} {second}");
     assert!(client.ask(&script).starts_with("MISCONF"));
-    assert_eq!(client.ask(&exists), "0");
+    client.send(&script);
+    (0..100).for_each(|_| assert_eq!(witness.ask(&exists), "0"));
+    assert!(is_silent(client.0.get_ref(), &mut witness));
     site.switch("hang", false);
-    until(|| client.ask(&script) == "7");
-    assert_eq!(client.ask(&exists), "2");
+    assert_eq!([client.answer().unwrap(), witness.ask(&exists)], ["7", "2"]);
 }

@@ -63,11 +63,11 @@ fn cold_values_of_another_database_send_no_script_to_the_thread() {
     client.ask(&format!("{}; SELECT 1", super::mset(8, "cold")));
     let spills = format!("SELECT 0; EXISTS{}; SELECT 1; INFO flash", super::keys(8));
     until(|| client.ask(&spills).contains("flash_values:8"));
-    let before = node.sleeps_count("pbcache-togethe");
     (0..200).for_each(|_| assert_eq!(client.ask(&format!("EVALSHA {script} 0")), "nil"));
-    let count = node.sleeps_count("pbcache-togethe") - before;
-    assert!(count < 100, "{count}");
+    let count = statistic(&mut client, "scripts_on_all_cores");
+    assert!(count > 100, "{count}");
     assert_eq!(client.ask(&format!("SELECT 0; EVALSHA {script} 0")), "OK; cold");
+    assert_eq!(statistic(&mut client, "scripts_on_all_cores"), count);
 }
 
 #[test]
