@@ -30,7 +30,7 @@ pub(super) struct Holdings {
     /// Empty regions that may not be reused yet, oldest first.
     releases: VecDeque<Release>,
     pub values_count: u64,
-    /// The same, by the id of the database.
+    /// The number of cold values, by database id.
     pub values_counts: Box<[u64; 256]>,
     pub live_bytes: u64,
     kept_bytes: u64,

@@ -139,6 +139,12 @@ impl Sequencer {
         self.signals(core).pending_count.load(Acquire) > 0
     }
 
+    /// Whether the disk of a core took writes at the end of its last turn.
+    #[inline]
+    pub fn takes_writes(&self, core: ShardId) -> bool {
+        !self.signals(core).is_hindered.load(Relaxed)
+    }
+
     /// Keeps keys out of all later submissions, by their routing hashes. Earlier ones may still be pending.
     pub fn claim(&self, hashes: impl Iterator<Item = u64>) {
         self.claims.write().unwrap_or_else(PoisonError::into_inner).hashes.extend(hashes);
@@ -314,10 +320,10 @@ impl Endpoint {
         }
     }
 
-    /// Whether the disk of a core took writes at the end of its last turn.
+    /// See [`Sequencer::takes_writes`].
     #[inline]
     pub(super) fn takes_writes(&self, core: ShardId) -> bool {
-        !self.shared.signals(core).is_hindered.load(Relaxed)
+        self.shared.takes_writes(core)
     }
 
     #[inline]

@@ -7,8 +7,8 @@
 //! A core lends a large structure itself, not a copy. So a command costs the same whatever the structure's length, and a script's
 //! writes stay even if the script is killed.
 //!
-//! Lives here: the borrowed keys, and the admission of the script's writes. Not here: moving keys between threads (`node::redis::txn::local`), the
-//! choice of keys to prefetch (`predicted_keys`).
+//! Lives here: the borrowed keys, and the admission of the script's writes. Not here: moving keys between threads
+//! (`node::redis::txn::local`), the choice of keys to prefetch (`predicted_keys`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -29,6 +29,7 @@ use crate::limits;
 use crate::node::redis::txn::local::{self, Demand, Lent, Notes};
 use crate::node::redis::txn::tracking::TrackedReads;
 use crate::resp::errors::STORED_IN_PART_REPLY;
+use crate::routing::ShardId;
 use crate::runtime::shared::Shared;
 use crate::time::Timestamp;
 
@@ -148,9 +149,12 @@ fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<Key
 /// Decides whether the disks of these cores take a request's writes, and waits while one is behind. No key may be locked meanwhile: the
 /// log may have to copy it before it has room again.
 fn await_disks(transactions: &Transactions, cores: &BTreeSet<usize>, precedence: Precedence) -> Result<(), Fault> {
-    let (runs, mut patience) = (&transactions.cores.shared.services.scripts.runs, local::Patience::new());
+    let (services, mut patience) = (&transactions.cores.shared.services, local::Patience::new());
+    // A question would wait for a core's long script, so only the cores that report a hindrance get one.
+    let is_hindered = |core: u16| services.sequencer.get().is_some_and(|sequencer| !sequencer.takes_writes(ShardId(core)));
+    let is_asked = |core: u16| is_hindered(core) && !services.scripts.runs.is_busy(core);
     loop {
-        let asked: Vec<_> = cores.iter().filter(|&&core| !runs.is_busy(core as u16)).map(|&core| (core, ())).collect();
+        let asked: Vec<_> = cores.iter().filter(|&&core| is_asked(core as u16)).map(|&core| (core, ())).collect();
         let faults = engines::ask(transactions, asked.into_iter(), |engine, (), _| engine.may_write().err());
         match faults.into_iter().flatten().min_by_key(|fault| *fault == Fault::Busy) {
             Some(Fault::Busy) if precedence != Precedence::Newcomer => return Ok(()),
