@@ -33,7 +33,7 @@ impl Trial {
 fn every_row_gets_its_figures() {
     let valkey = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("servers/valkey-server/bin/valkey-server");
     let trial = Trial::run(&["--valkey", valkey.to_str().unwrap()]);
-    assert_eq!((trial.code, trial.rows().len()), (Some(0), 21), "{}", trial.log);
+    assert_eq!((trial.code, trial.rows().len()), (Some(0), 23), "{}", trial.log);
     assert!(!trial.page.contains("invalid"), "{}", trial.page);
     assert!(trial.rows().iter().all(|row| row.contains("look-aside") == row.ends_with("% |")), "{}", trial.page);
 }
