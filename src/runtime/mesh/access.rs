@@ -20,7 +20,6 @@ use crossbeam_channel::Sender;
 
 use super::engine_locks::Locks;
 use super::lead::Leading;
-use super::signals::CoreSet;
 use super::visits::{Offers, Visit, take_news};
 use crate::call::Event;
 use crate::cluster::coordinator::cross_core::{OtherCores, Standing};
@@ -31,6 +30,7 @@ use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::shared::Shared;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::time::Timestamp;
 

@@ -15,7 +15,6 @@
 //! start of a wait (`connection::redis::blocking`), the reply's last step (`core::blocking`).
 
 use super::access::Outbox;
-use super::signals::CoreSet;
 use crate::call::Kind;
 use crate::call::batch::{self, Batch};
 use crate::engine::{Engine, EngineSet, LockedRun, Origin, Ran};
@@ -23,6 +22,7 @@ use crate::key::{Key, KeyName};
 use crate::routing::ShardId;
 use crate::runtime::os::sys;
 use crate::runtime::shared::broker::{Push, Served};
+use crate::runtime::shared::core_set::CoreSet;
 use crate::runtime::shared::requests::{OwnedControl, OwnedTogether};
 use crate::runtime::shared::waiters::{DESERTED_COUNT_MAX, ReaderPlace, Turn, Waiter, Waiters};
 use crate::time::Timestamp;

@@ -18,9 +18,9 @@ use std::sync::{Arc, OnceLock};
 
 use crossbeam_channel::Sender;
 
-use super::signals::{Announced, CoreSet};
 use crate::runtime::os::thread_state::ThreadState;
 use crate::runtime::shared::Shared;
+use crate::runtime::shared::core_set::{Announced, CoreSet};
 
 /// One core's part in these waits.
 pub(super) struct CatchUp {

@@ -25,11 +25,11 @@ use arrayvec::ArrayVec;
 
 use super::access::Outbox;
 use super::lead::Leading;
-use super::signals::CoreSet;
 use super::visits::{Offers, Visit};
 use crate::call::Event;
 use crate::engine::{Engine, EngineSet, OWNERS_MAX};
 use crate::routing::ShardId;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::sync::lock;
 
 /// The place where other cores ask for one core's engine, one at a time.

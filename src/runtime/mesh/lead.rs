@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::signals::CoreSet;
 use crate::limits::CORES_MAX;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::sync::lock;
 
 /// The lead of one node.

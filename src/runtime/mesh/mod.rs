@@ -25,14 +25,12 @@ mod offer;
 pub(super) mod ordered;
 pub mod queue;
 pub mod record;
-mod signals;
 mod visits;
 
 pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Outbox, Probe, ReadsForPeers};
 use self::catch_up::CatchUp;
 pub(super) use self::engine_locks::Locks;
 use self::record::{Handover, Reader, Writer};
-use self::signals::Announced;
 pub(crate) use self::visits::{Offers, Visit};
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -42,12 +40,13 @@ use crate::protocol::{Framing, fast_path};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::sequencer::{Endpoint, Sequencer};
 use crate::runtime::shared::WAITING_FOR_ROOM;
+use crate::runtime::shared::core_set::Announced;
 use crate::sync::fence;
 use crate::time::Monotonic;
 use crate::version::Version;
 
+pub(super) use super::shared::core_set::CoreSet;
 // Released under this path.
-pub(crate) use self::signals::CoreSet;
 pub use super::shared::{AWAKE, CoreState, Shared, WAITING};
 
 /// One core's ends of the queues to and from the others.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `services` | connection limits, and the shared state of the features |
 //! | `backend` | the I/O backend that the cores run on |
+//! | `core_set` | sets of cores |
 //! | `outages` | the members that the log has called unreachable |
 //! | `settings`, `users` | the values of `CONFIG SET`; the current user table |
 //! | `refusals` | `protected-mode`, the room for long requests, and the error for a client too many |
@@ -19,6 +20,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod broker;
+pub(super) mod core_set;
 pub(super) mod disk_watermarks;
 mod hash_filter;
 pub(super) mod monitors;

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
+use super::core_set::CoreSet;
 use super::hash_filter::HashFilter;
 use crate::routing::Routes;
-use crate::runtime::mesh::CoreSet;
 use crate::types::blocking::Blocking;
 
 /// The edges of all waiters.

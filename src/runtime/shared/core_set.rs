@@ -1,6 +1,6 @@
 //! Sets of cores: so that a turn looks only at the peers that it has to do with, however many there are.
 //!
-//! Lives here: a core's own sets, and the one in which others announce their records. Not here: the queues (`queue`), sleep (`mesh`).
+//! Lives here: a core's own sets, and the one in which others announce their records. Not here: the queues and sleep (`mesh`).
 
 use crate::limits::CORES_MAX;
 use crate::routing::bits;
@@ -13,7 +13,7 @@ pub(crate) struct CoreSet([u64; WORDS_COUNT]);
 /// The cores that have published records for one core since it last looked.
 #[derive(Default)]
 #[repr(align(128))]
-pub(super) struct Announced([AtomicU64; WORDS_COUNT]);
+pub(in crate::runtime) struct Announced([AtomicU64; WORDS_COUNT]);
 
 impl CoreSet {
     /// All cores of a node.
