@@ -329,7 +329,7 @@ fn request<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8
     {
         return step;
     }
-    if !table::has_subcommands(row) || front.count == 0 {
+    if !row.is_container() || front.count == 0 {
         return call(session, conversation, row, front);
     }
     match front.next() {

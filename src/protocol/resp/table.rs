@@ -129,8 +129,11 @@ impl Row {
     }
 
     /// Whether it has subcommands, and is none.
+    #[inline]
     pub fn is_container(&self) -> bool {
-        subcommands(self).next().is_some()
+        // A copy of a row has no place in the table.
+        let is_in_table = ROWS.as_ptr_range().contains(&std::ptr::from_ref(self));
+        if is_in_table { ARE_CONTAINERS[row_of(self) as usize] } else { subcommands(self).next().is_some() }
     }
 
     /// Its name without that of the command that it belongs to.
@@ -212,12 +215,6 @@ const CODES: [u128; ROWS.len()] = {
     }
     codes
 };
-
-/// Whether a row of the table has subcommands, without a search.
-#[inline]
-pub(super) fn has_subcommands(row: &'static Row) -> bool {
-    ARE_CONTAINERS[row_of(row) as usize]
-}
 
 /// By the place of a row. Its subcommands begin with its name and `|`.
 const ARE_CONTAINERS: [bool; ROWS.len()] = {

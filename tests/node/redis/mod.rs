@@ -23,10 +23,14 @@ use pbcache::routing::Routes;
 use support::node::{Client, Node};
 use support::uring;
 
+/// The core of a key, among two.
+fn core_of(name: &str) -> u16 {
+    Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash).0
+}
+
 /// A key of this core of two.
 pub fn key_of(core: u16) -> String {
-    let is_there = |name: &String| Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash).0 == core;
-    (0..100).map(|number| format!("k{number}")).find(is_there).unwrap()
+    (0..100).map(|number| format!("k{number}")).find(|name| core_of(name) == core).unwrap()
 }
 
 /// Words as an array of RESP.

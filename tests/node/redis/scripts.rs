@@ -5,13 +5,12 @@
 //! Lives here: that law, and the table of known scripts. Not here: single answers (`data/transcripts/resp/scripts`), where scripts run (`placing`),
 //! random scripts (`differential`).
 
-use pbcache::key::Key;
-use pbcache::routing::Routes;
 use support::node::Node;
 use support::ports::free_ports;
 use support::redis::Redis;
 use support::wait::until;
 
+use super::core_of;
 use crate::admin::api::{post, start_with_token};
 use crate::admin::asking::get;
 use crate::admin::{self, sample};
@@ -125,7 +124,7 @@ fn a_deep_script_ends_before_the_stack_of_its_thread() {
 
 /// Starts a script on the key `k` at a node with two cores. Returns its client, and one of the other core.
 fn start_script(shard_ports: u16, script: &str) -> [Redis; 2] {
-    let core = Routes::new(2, 2).core_of(Key::named(b"k", 0).unwrap().hash).0;
+    let core = core_of("k");
     let [mut runner, mut other] = [core, 1 - core].map(|core| Redis::connect(&format!("127.0.0.1:{}", shard_ports + core)));
     assert_eq!(other.ask("CONFIG SET busy-reply-threshold 1; SCRIPT KILL"), "OK; NOTBUSY No scripts in execution right now.");
     runner.send_words(&["EVAL", script, "1", "k"]);
@@ -152,8 +151,7 @@ fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
         assert!(other.call(words).starts_with("BUSY Redis is busy running a script."), "{words:?}");
     }
     // A command that is refused for one key writes none.
-    let core_of = |name: &str| Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash);
-    let free = (0..100).map(|number| format!("free{number}")).find(|name| core_of(name) != core_of("k")).unwrap();
+    let free = super::key_of(1 - core_of("k"));
     assert_eq!(other.ask(&format!("MSET {free} 1 {free} 2")), "OK");
     for command in [format!("MSET {free} 3 k 3"), format!("MSET k 3 {free} 3"), format!("DEL {free} k {free}")] {
         assert!(other.ask(&command).starts_with("BUSY"), "{command}");

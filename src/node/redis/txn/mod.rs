@@ -388,7 +388,7 @@ impl Transactions {
         let reach = reach::of_batch(self.registry, &self.cores.shared.services.scripts, batch);
         if !self.is_ring() {
             return match reach {
-                Some(_) => Ran::Answered(scripts::local::execute(self, batch, watched, transaction, precedence)),
+                Some(reach) => Ran::Answered(scripts::local::execute(self, batch, watched, transaction, precedence, reach)),
                 None => local::execute(self, &self.keys_with_watched(batch, watched), batch, watched, transaction, precedence),
             };
         }

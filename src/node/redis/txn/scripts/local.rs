@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::super::{Precedence, Transactions, engines, watches};
 use super::predicted_keys::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
-use crate::call::batch::{self, Batch, reach};
+use crate::call::batch::{self, Batch};
 use crate::call::images::Growth;
 use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
 use crate::call::words::with_words;
@@ -99,10 +99,11 @@ pub fn execute(
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
     precedence: Precedence,
+    reach: Reach,
 ) -> Vec<u8> {
     let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
     let mut keys = transactions.keys_with_watched(batch, watched);
-    let disks = await_disks(transactions, &written_cores(transactions, batch, &keys), precedence);
+    let disks = await_disks(transactions, &written_cores(transactions, batch, &keys, reach), precedence);
     let (demand, mut copies) = (Demand { has_script: true, ..Demand::of(transactions.registry, batch) }, Copies::default());
     // A script alone may only read, so it runs in any case.
     if demand.writes && disks == Err(Fault::Line(DISK_SLOW)) {
@@ -137,11 +138,10 @@ pub fn execute(
 }
 
 /// The cores on which a request with these declared keys may write.
-fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<KeyName, usize>) -> BTreeSet<usize> {
-    let reach = reach::of_batch(transactions.registry, &transactions.cores.shared.services.scripts, batch);
+fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<KeyName, usize>, reach: Reach) -> BTreeSet<usize> {
     match () {
         () if !batch::calls(&batch.bytes).any(|(call, _)| call.writes) => BTreeSet::new(),
-        () if reach == Some(Reach::Closed) => keys.values().copied().collect(),
+        () if reach == Reach::Closed => keys.values().copied().collect(),
         () => (0..transactions.cores.inboxes.len()).collect(),
     }
 }
