@@ -103,6 +103,7 @@ pub(crate) use self::replication::record_tombstones::CoverMistake;
 pub(crate) use self::replication::record_tombstones::Covered;
 use self::store::index::{Index, Probe, Probed};
 use self::store::key_counts::Counts;
+pub(crate) use self::store::key_counts::ROSTER_KEYS_MAX;
 pub use self::store::key_counts::{Census, KeyCount};
 use self::store::segment::Log;
 use self::store::versions::VersionBits;

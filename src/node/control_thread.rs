@@ -93,10 +93,8 @@ impl Control {
     fn answer(&mut self, request: &ControlRequest) -> Response {
         match &request.control {
             OwnedControl::Server(question) => dispatch::answer(&mut self.node, &mut self.redis, question, request),
-            OwnedControl::FlushAll { .. }
-                if matches!(request.framing, Head::Resp(_)) && dispatch::flush_all(&self.redis, request) =>
-            {
-                Response::Later
+            OwnedControl::FlushAll { .. } if matches!(request.framing, Head::Resp(_)) => {
+                dispatch::flush_all(&self.redis, request).unwrap_or_else(|| self.memcached.answer(&mut self.node, request))
             }
             _ => self.memcached.answer(&mut self.node, request),
         }

@@ -18,7 +18,6 @@ use super::ring::members::RingState;
 use super::start::log_level;
 use super::users::Editor;
 use super::users::figures::Counts;
-use crate::call::Fault;
 use crate::command::Reply;
 use crate::engine::{DISK_FAILED, Statistics};
 use crate::metrics::Counters;
@@ -134,7 +133,7 @@ impl NodeState {
 
     /// Flushes the node and its ring, now or after a delay.
     pub fn flush(&mut self, delay: Exptime) -> Result<(), Refused> {
-        if self.has_disk_failed() {
+        if self.persistence.refuses_deletes(&self.cores) {
             return Err(Refused::DiskFailed);
         }
         if upstream_writes::pending_count(&self.cores) > 0 {
@@ -160,12 +159,6 @@ impl NodeState {
         // Behind the notice in that core's inbox: a client that begins to track after the reply must not get it.
         let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
         if flushed { Ok(()) } else { Err(Refused::FlushIncomplete) }
-    }
-
-    /// Whether a core refuses even deletes. A log that is only at its bound takes a flush, which makes room.
-    pub fn has_disk_failed(&self) -> bool {
-        self.persistence.settings().has_log
-            && self.cores.ask(|core| matches!(core.context.shard.engine.may_remove(), Err(Fault::Line(_)))).contains(&true)
     }
 
     /// Carries out the delayed flush if its time has come. While it waits, returns when to look again.

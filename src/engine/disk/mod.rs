@@ -275,6 +275,11 @@ impl Engine {
         self.journal.gate == Gate::Behind
     }
 
+    /// Whether writes wait for the next turn, because this one has too many changes.
+    pub(crate) fn has_full_journal(&self) -> bool {
+        self.journal.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX
+    }
+
     /// Whether the durable position stands still because the disk fails.
     pub fn has_disk_failed(&self) -> bool {
         self.journal.gate == Gate::Failed

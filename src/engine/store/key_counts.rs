@@ -248,6 +248,6 @@ impl Counts {
 /// Number of database ids, which are one byte.
 const PLACES_COUNT: usize = 256;
 /// The most keys of a roster, which then takes 5 to 9 KiB.
-const ROSTER_KEYS_MAX: u64 = 448;
+pub(crate) const ROSTER_KEYS_MAX: u64 = 448;
 /// With fewer items, a walk over the whole index is as quick, and honours the `COUNT` of a `SCAN`.
 const ROSTER_WALKED_ITEMS_MIN: usize = 4096;

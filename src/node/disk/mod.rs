@@ -41,7 +41,9 @@ use self::status::Published;
 pub use self::status::{Fsync, Loading, SavePoint, Settings, Status};
 pub(super) use self::tier::{check_flash, open_flash};
 pub use self::warm::MemoryFile;
+use crate::call::Fault;
 use crate::call::databases::Databases;
+use crate::node::control::Cores;
 
 /// Status of the disk and orders to it. The default is that of a node without a folder.
 #[derive(Clone, Default)]
@@ -72,6 +74,12 @@ pub enum Refused {
 }
 
 impl Persistence {
+    /// Whether a core refuses even deletes. A log that is only at its bound takes a flush, which makes room.
+    pub(super) fn refuses_deletes(&self, cores: &Cores) -> bool {
+        self.settings().has_log
+            && cores.ask(|core| matches!(core.context.shard.engine.may_remove(), Err(Fault::Line(_)))).contains(&true)
+    }
+
     /// Fresh figures. Wakes the cores, and waits at most a second for them.
     pub fn status(&self) -> Status {
         self.published.refresh();

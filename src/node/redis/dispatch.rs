@@ -10,15 +10,15 @@
 use std::time::Instant;
 
 use super::definitions::query_of;
+use super::restrictions::Restrictions;
 use super::server::cluster::{self, Sight};
 use super::server::{self, clients, commands, config, disk, info, sentinel, slow, unsupported};
-use super::txn::global;
 use super::{Done, RedisState, disk_syncs, jobs, orders, refused, sample, slow_calls, unknown, written};
 use crate::call::Answer;
 use crate::call::builtin::NOT_AMONG_OTHERS;
 use crate::call::builtin::query::{Keyspace, Query, Script};
+use crate::call::scripts::BUSY;
 use crate::command::Reply;
-use crate::engine::DISK_FAILED;
 use crate::node::control::{Response, reply_to};
 use crate::node::state::{NodeState, Refused};
 use crate::node::users::{Editor, acl};
@@ -87,18 +87,26 @@ pub(in crate::node) fn answer(
         }
         Some(Query::ConflictList) => list_conflicts(node, redis, question, request),
         Some(Query::Script(query @ (Script::Load | Script::Flush))) => change_scripts(redis, query, question, request),
-        // One step of SCAN on a lone node is short.
-        Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
+        Some(Query::Keyspace(query)) => {
             allow(node, query).map_or_else(|refusal| refused(&refusal), |()| walk(node, redis, query, question, request))
         }
         _ => Response::Text(answer_now(node, redis, question)),
     }
 }
 
-/// Lets a Redis client's `FLUSHALL` take effect at one instant. False if the control thread is to flush the cores one by one.
-pub(in crate::node) fn flush_all(redis: &RedisState, request: &ControlRequest) -> bool {
+/// Lets a Redis client's `FLUSHALL` take effect at one instant. `None` if the control thread is to flush the cores one by one.
+pub(in crate::node) fn flush_all(redis: &RedisState, request: &ControlRequest) -> Option<Response> {
     let question = OwnedQuestion { name: "flushall", words: vec![b"flushall".into()], is_resp3: false, database: 0 };
-    orders::under_lock(redis, &question, request).map(|order| orders::pass_on(&redis.keyspace.cores, order)).is_some()
+    let order = orders::under_lock(redis, &question, request)?;
+    Some(refusal_by_script(redis).unwrap_or_else(|| {
+        orders::pass_on(&redis.keyspace.cores, order);
+        Response::Later
+    }))
+}
+
+/// The reply to a command about all keys of a standalone node while a long script has some of them.
+fn refusal_by_script(redis: &RedisState) -> Option<Response> {
+    redis.keyspace.cores.shared.services.scripts.runs.has_busy().then(|| Response::error(BUSY))
 }
 
 /// Lets a worker load or flush scripts: compiling may take long, and so may other nodes.
@@ -128,7 +136,7 @@ fn as_sentinel(redis: &mut RedisState, query: Query, question: &OwnedQuestion, r
     }
 }
 
-/// Lets a worker answer a command about all keys, or pass it on if it is short enough for the global lock.
+/// Lets a worker answer a command about all keys, unless the node has a global lock.
 fn walk(
     node: &NodeState,
     redis: &mut RedisState,
@@ -136,18 +144,32 @@ fn walk(
     question: &OwnedQuestion,
     request: &ControlRequest,
 ) -> Response {
+    if let Some(order) = orders::under_lock(redis, question, request) {
+        return refusal_by_script(redis).unwrap_or_else(|| walk_standalone(redis, query, question, order));
+    }
     let has_slots = query != Keyspace::FlushDb && node.cores.shared.databases.number_of(question.database) == 0;
     let sight = Sight::of(node, redis, Some(request.ticket.descriptor)).ok().filter(|_| has_slots);
-    let order = orders::under_lock(redis, question, request).filter(|_| query != Keyspace::RandomKey);
-    let (keyspace, database) = (redis.keyspace.clone(), question.database);
-    let cores = keyspace.cores.clone();
-    let walk = answering(redis, question, request, move |place, words, answer| {
+    let keyspace = redis.keyspace.clone();
+    on_worker(redis, question, request, move |place, words, answer| {
         keyspace.execute(query, place, sight.map(|sight| sight.own_slots()), &words[1..], answer)
-    });
-    redis.workers.run(move || match order.filter(|_| global::is_short(query, database, &cores)) {
-        Some(order) => orders::pass_on(&cores, order),
-        None => walk(),
-    });
+    })
+}
+
+/// Answers a command about all keys without the global lock if possible, and otherwise passes `order` on.
+fn walk_standalone(redis: &mut RedisState, query: Keyspace, question: &OwnedQuestion, order: ControlRequest) -> Response {
+    let (keyspace, question) = (redis.keyspace.clone(), question.clone());
+    let job = move || {
+        let (began, ControlRequest { core, ticket, framing, .. }) = (Instant::now(), &order);
+        let Some(bytes) = keyspace.try_unlocked(query, &question) else { return orders::pass_on(&keyspace.cores, order) };
+        let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+        slow_calls::note(&keyspace.cores, *core, *ticket, began, || SlowCall::kept(&words));
+        reply_to(&keyspace.cores, *core, *ticket, *framing, &Reply::Text(&bytes), false);
+    };
+    // One step of SCAN is short, but RANDOMKEY may take many.
+    match query {
+        Keyspace::RandomKey => redis.workers.run(job),
+        _ => job(),
+    }
     Response::Later
 }
 
@@ -158,28 +180,17 @@ fn on_worker(
     request: &ControlRequest,
     write: impl FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static,
 ) -> Response {
-    let job = answering(redis, question, request, write);
-    redis.workers.run(job);
-    Response::Later
-}
-
-/// The job of such a worker.
-fn answering<W: FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static>(
-    redis: &RedisState,
-    question: &OwnedQuestion,
-    request: &ControlRequest,
-    write: W,
-) -> impl FnOnce() + Send + use<W> {
     let (cores, question) = (redis.keyspace.cores.clone(), question.clone());
     let ControlRequest { core, ticket, framing, .. } = *request;
-    move || {
+    redis.workers.run(move || {
         let bytes = written(&question, |words, answer| {
             let (began, done) = (Instant::now(), write(question.database, words, answer));
             slow_calls::note(&cores, core, ticket, began, || SlowCall::kept(words));
             done
         });
         reply_to(&cores, core, ticket, framing, &Reply::Text(&bytes), false);
-    }
+    });
+    Response::Later
 }
 
 /// Answers on this thread, and without a client.
@@ -240,14 +251,6 @@ fn execute(
     Ok(())
 }
 
-/// Refuses a command that the node's options have disabled, or that its disk cannot keep.
 fn allow(node: &NodeState, query: Keyspace) -> Done {
-    match query {
-        Keyspace::FlushDb if node.options.flush_disabled => Err("ERR flushing is disabled on this node".into()),
-        Keyspace::FlushDb if node.has_disk_failed() => Err(DISK_FAILED.into()),
-        Keyspace::Keys | Keyspace::RandomKey | Keyspace::Scan if node.options.dump_disabled => {
-            Err("ERR telling names of keys is disabled on this node".into())
-        }
-        _ => Ok(()),
-    }
+    Restrictions::of(&node.options).allow(query, &node.persistence, &node.cores)
 }

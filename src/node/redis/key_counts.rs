@@ -54,6 +54,5 @@ impl Census {
     }
 }
 
-/// The most keys of a node that a command visits while other clients wait, or only to count them. `KEYS *` and `FLUSHDB` were measured at 2 to
-/// 3.5 us a key.
-pub(super) const WALKED_KEYS_MAX: u64 = 20_000;
+/// The most keys of a node that `DBSIZE` visits to leave out the expired ones.
+const WALKED_KEYS_MAX: u64 = 20_000;

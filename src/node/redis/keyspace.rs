@@ -11,9 +11,10 @@
 //! A pattern that begins with a hash tag is looked for on the one core that has the tag.
 //!
 //! Lives here: walks over the keys of a node and of its ring. Not here: the walk over one core's (`engine`), why KEYS, DBSIZE and
-//! FLUSHDB meet each key once while the ring changes (`exact`), why SCAN survives the death of a node (`stages`).
+//! FLUSHDB meet each key once while the ring changes (`exact`), why SCAN survives the death of a node (`stages`), FLUSHDB (`flush`),
+//! RANDOMKEY (`random`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,33 +24,29 @@ use serde::{Deserialize, Serialize};
 use self::exact::Tellers;
 use self::stages::Stages;
 use super::super::control::Cores;
-use super::super::ring;
 use super::definitions::query_of;
 use super::key_counts::Census;
 use super::{Done, NO_INTEGER, Refusal, SYNTAX, unknown, written};
 use crate::call::builtin::cluster::{SLOTS_COUNT, slot_of};
 use crate::call::builtin::query::{self, Query};
-use crate::call::{Answer, Random, Registry, parse_integer};
+use crate::call::{Answer, Registry, parse_integer};
 use crate::cluster::Cluster;
 use crate::cluster::view::{Node, PeerId, View};
-use crate::command::{Command, Delete, Value, Verb};
 use crate::engine::{Cursor, Entry};
 use crate::key::{self, Key, database_of};
-use crate::limits;
 use crate::node::control::rpc::{self, Caller, Request, RpcClient};
-use crate::node::control::upstream_writes;
 use crate::node::ring::members::RingState;
-use crate::protocol::Head;
-use crate::resp::errors::{ErrorCode, ErrorKind};
 use crate::runtime::context::teller_of;
 use crate::runtime::core::Core;
-use crate::runtime::shared::requests::{ChannelRequest, OwnedQuestion};
+use crate::runtime::shared::requests::OwnedQuestion;
 use crate::shard::Shard;
 use crate::time::Timestamp;
 use crate::types::glob;
 
 mod exact;
+mod flush;
 pub(super) mod losers;
+mod random;
 mod stages;
 
 old_paths!(node::redis::keyspace);
@@ -88,6 +85,9 @@ pub struct Look {
     /// Only the keys that the node with this hash ranks first for. A node of an older release tells of all its keys instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first_owner: Option<u64>,
+    /// The walk runs without the global lock of a standalone node, and is void if it could see a part of a request.
+    #[serde(skip)]
+    is_unlocked: bool,
     /// Where the walk goes on.
     core: usize,
     spot: u64,
@@ -99,11 +99,11 @@ pub struct Look {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Matches {
     names: Vec<Vec<u8>>,
-    /// By database.
+    /// By database, unless names are wanted.
     tallies: BTreeMap<u8, Tally>,
     /// Where to go on; `None` at the end of the node.
     next: Option<(usize, u64)>,
-    /// The walk must begin again: the node has another ring than `Look::tellers`, or its index has shrunk.
+    /// The walk must begin again: the node has another ring than `Look::tellers`, its index has shrunk, or a core is not ready for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_void: bool,
     /// The node still gets its share from others. Told only to a walk with `Look::tellers`.
@@ -120,6 +120,14 @@ pub struct Tally {
     pub expires: u64,
     /// In how many seconds, together.
     pub ttl_s: u64,
+}
+
+impl Tally {
+    fn count(&mut self, remaining_s: Option<u32>) {
+        self.keys += 1;
+        self.expires += u64::from(remaining_s.is_some());
+        self.ttl_s += u64::from(remaining_s.unwrap_or(0));
+    }
 }
 
 impl Look {
@@ -173,13 +181,27 @@ impl Keyspace {
             query::Keyspace::Scan => self.scan(look, words, answer)?,
             query::Keyspace::Keys => self.keys(&Look { pattern: Some(words[0].to_vec()), ..look }, usize::MAX, answer)?,
             query::Keyspace::DbSize => answer.integer(self.count_in(database, slots)? as i64),
-            query::Keyspace::RandomKey => match self.random(database)? {
+            query::Keyspace::RandomKey => match self.random(&look)? {
                 Some(name) => answer.bulk(&name),
                 None => answer.null(),
             },
             query::Keyspace::FlushDb => self.flush(database, words).map(|()| answer.ok())?,
         }
         Ok(())
+    }
+
+    /// Answers SCAN or RANDOMKEY on a standalone node without the global lock. `None` if the command needs the lock.
+    pub(super) fn try_unlocked(&self, query: query::Keyspace, question: &OwnedQuestion) -> Option<Vec<u8>> {
+        let (look, mut is_done) = (Look { names_of: Some(question.database), is_unlocked: true, ..Look::default() }, false);
+        let bytes = written(question, |words, answer| {
+            is_done = match query {
+                query::Keyspace::Scan => self.scan(look, &words[1..], answer).is_ok(),
+                query::Keyspace::RandomKey => self.draw(&look)?.inspect(|name| answer.bulk(name)).is_some(),
+                _ => false,
+            };
+            Ok(())
+        });
+        is_done.then_some(bytes)
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
@@ -208,6 +230,9 @@ impl Keyspace {
             Some((stages, view)) => self.scan_stage(&view, stages, look, RingCursor::of_cursor(cursor))?,
             None => self.scan_node(look, RingCursor::of_cursor(cursor))?,
         };
+        if found.is_void {
+            return Err("TRYAGAIN a core does not answer, as during a long script; repeat this cursor".into());
+        }
         answer.array(2);
         answer.bulk(next.map_or(0, RingCursor::cursor).to_string().as_bytes());
         answer.array(found.names.len());
@@ -260,14 +285,22 @@ impl Keyspace {
 
     fn keys(&self, look: &Look, count_max: usize, answer: &mut Answer<'_>) -> Result<(), Refusal> {
         // A node of an older release may tell of a key that another one has told of.
-        let (names, bytes) = self.look_at_all(look, |(names, bytes): &mut (BTreeSet<_>, usize), found| {
+        let tidy = |names: &mut Vec<Vec<u8>>| {
+            names.sort_unstable();
+            names.dedup();
+        };
+        let (mut names, bytes) = self.look_at_all(look, |(names, bytes): &mut (Vec<_>, usize), found| {
             *bytes += found.names.iter().map(Vec::len).sum::<usize>();
             names.extend(found.names);
+            if names.len() >= count_max {
+                tidy(names);
+            }
             *bytes <= KEYS_BYTES_MAX && names.len() < count_max
         })?;
         if bytes > KEYS_BYTES_MAX {
             return Err("ERR the keys that match are longer than 64 MB together; use SCAN".into());
         }
+        tidy(&mut names);
         answer.array(names.len().min(count_max));
         names.iter().take(count_max).for_each(|name| answer.bulk(name));
         Ok(())
@@ -313,113 +346,6 @@ impl Keyspace {
 
     fn census_if_alone(&self) -> Option<Census> {
         self.is_alone().then(|| Census::take(&self.cores)).flatten()
-    }
-
-    /// Whether another database than this may have keys.
-    fn has_others(&self, database: u8) -> Result<bool, Refusal> {
-        let names_other = |tallies: &BTreeMap<u8, Tally>| tallies.keys().any(|place| *place != database);
-        if let Some(census) = self.census_if_alone() {
-            return Ok(names_other(&census.tallies));
-        }
-        self.look_at_all(&Look::default(), |is_found: &mut bool, found| {
-            *is_found = names_other(&found.tallies);
-            !*is_found
-        })
-    }
-
-    /// Some key, from a place that nobody knows before.
-    fn random(&self, database: u8) -> Result<Option<Vec<u8>>, Refusal> {
-        if self.census_if_alone().is_some_and(|census| !census.tallies.contains_key(&database)) {
-            return Ok(None);
-        }
-        let mut seed = [0; 8];
-        _ = getrandom::fill(&mut seed);
-        let mut random = Random(u64::from_le_bytes(seed));
-        let cores = self.cores.inboxes.len();
-        for _ in 0..RANDOM_TRIES {
-            let (node, core) = (random.below(self.nodes()), random.below(cores));
-            let items = self.cores.ask_one(core, |core| core.context.shard.engine.statistics().items_count).unwrap_or(0);
-            // A line of the index has up to seven items.
-            let line = random.below(items as usize / 4 + 1) as u64;
-            let look = Look { names_of: Some(database), core, spot: line | ANY_MERGES, budget: 32, ..Look::default() };
-            let found = self.look(node, &look)?;
-            if !found.names.is_empty() {
-                return Ok(found.names.get(random.below(found.names.len())).cloned());
-            }
-        }
-        self.look_at_all(&Look { names_of: Some(database), ..Look::default() }, |some: &mut Option<_>, found| {
-            *some = found.names.into_iter().next();
-            some.is_none()
-        })
-    }
-
-    /// `FLUSHDB [ASYNC|SYNC]`.
-    fn flush(&self, database: u8, words: &[&[u8]]) -> Result<(), Refusal> {
-        let flushed = self.flush_all_of(database, words);
-        self.cores.tell_channels(ChannelRequest::Flushed);
-        flushed
-    }
-
-    /// By a fence where the database is all that there is, else key by key.
-    fn flush_all_of(&self, database: u8, words: &[&[u8]]) -> Result<(), Refusal> {
-        if words.len() > 1
-            || words.iter().any(|word| !["async", "sync"].iter().any(|own| word.eq_ignore_ascii_case(own.as_bytes())))
-        {
-            return Err(SYNTAX.into());
-        }
-        if database == 0 && upstream_writes::pending_count(&self.cores) > 0 {
-            return Err(upstream_writes::NO_FLUSH.into());
-        }
-        let keeps_losers = self.cores.shared.services.conflicts.keeps_any();
-        let in_conflict = if keeps_losers { losers::keys_with_losers(self, |_| true)? } else { Vec::new() };
-        let (own, others): (Vec<_>, Vec<_>) = in_conflict.into_iter().partition(|key| database_of(key).0 == database);
-        if others.is_empty() && !self.has_others(database)? {
-            let is_flushed = match self.is_alone() {
-                true => self.cores.tell_all(|core| core.context.shard.engine.flush_now()),
-                false => ring::flush(&self.cores),
-            };
-            return if is_flushed { Ok(()) } else { Err("ERR not everything could be flushed; flush again".into()) };
-        }
-        let look = Look { names_of: Some(database), ends_loads: database == 0, ..Look::default() };
-        let has_failed = self.look_at_all(&look, |has_failed: &mut bool, found| {
-            *has_failed = !found.names.chunks(DELETED_AT_ONCE).all(|names| self.delete(database, names));
-            !*has_failed
-        })?;
-        let has_failed = has_failed || !own.chunks(DELETED_AT_ONCE).all(|keys| self.delete(key::losers::PLACE, keys));
-        if has_failed { Err("ERR not everything could be flushed; flush again".into()) } else { Ok(()) }
-    }
-
-    /// Deletes keys, wherever they are. False if that was not possible for all of them.
-    fn delete(&self, database: u8, names: &[Vec<u8>]) -> bool {
-        let (sender, receiver) = crossbeam_channel::bounded(names.len());
-        let owned = names.to_vec();
-        let order = move |core: &mut Core| {
-            let is_alone = core.context.shard.cluster.is_none();
-            owned.iter().filter_map(|name| Key::named(name, database)).all(|key| {
-                let command = Command { key, verb: Verb::Delete(Delete::UNCACHE), value: Value::EMPTY };
-                if is_alone {
-                    let now = core.context.now;
-                    return core.context.shard.engine.delete_unheard(&command, now);
-                }
-                let origin = core.bridge.expect(sender.clone());
-                let framing = Head::Text(crate::protocol::text::Head::default());
-                core.context.turn().is_some_and(|mut turn| turn.submit(origin, &command, framing, b""))
-            })
-        };
-        if !self.is_alone() {
-            let is_asked = self.cores.ask_one(0, order).unwrap_or(false);
-            let is_gone = |reply: Vec<u8>| ErrorCode::of(reply.trim_ascii_end()).kind != ErrorKind::Server;
-            return is_asked && names.iter().all(|_| super::super::control::patiently(&receiver).is_some_and(is_gone));
-        }
-        // Many deletes outrun a slow disk. They wait for it as long as a client's would.
-        let try_once = move |core: &mut Core| (order(core), core.context.shard.engine.waits_for_disk());
-        for _ in 0..limits::STARVED_MS_MAX / DISK_PAUSE_MS {
-            match self.cores.ask(try_once.clone()).into_iter().find(|(is_done, _)| !is_done) {
-                Some((_, true)) => std::thread::sleep(Duration::from_millis(DISK_PAUSE_MS)),
-                undone => return undone.is_none(),
-            }
-        }
-        false
     }
 
     /// Nodes that have keys.
@@ -579,10 +505,9 @@ impl Keyspace {
             }
             let (look, registry) = (look.clone(), self.registry);
             let piece = self.cores.ask_one(core, move |core| look_at_core(core, &look, spot, left, registry));
-            let Some(Piece { names, tallies, looked_at, next, is_void }) = piece else { return all };
-            if is_void {
-                return Matches { is_void, ..Matches::default() };
-            }
+            let Some(Piece { names, tallies, looked_at, next, is_void: false }) = piece else {
+                return Matches { is_void: true, ..Matches::default() };
+            };
             bytes += names.iter().map(Vec::len).sum::<usize>();
             all.names.extend(names);
             add(&mut all.tallies, &tallies);
@@ -611,6 +536,10 @@ struct Piece {
 fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: &Registry) -> Piece {
     let now = core.context.now;
     let mut piece = Piece::default();
+    // A batch has taken effect when it was submitted, and the new values of locked keys may show on other cores already.
+    if look.is_unlocked && (!core.run_batches() || core.context.shard.engine.has_locked_keys()) {
+        return Piece { is_void: true, ..piece };
+    }
     let Shard { engine, cluster, .. } = &mut core.context.shard;
     if look.ends_loads && spot == 0 {
         engine.overtake_loads();
@@ -638,12 +567,9 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
             let matches = look.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
             // Keys of other databases are passed by, like lines without any. So are those of other tags.
             piece.looked_at += u32::from(look.names_of.is_none_or(|own| own == database) && (matches || !is_for_tag));
-            let tally = piece.tallies.entry(database).or_default();
-            tally.keys += 1;
-            if let Some(seconds) = entry.item.remaining_s {
-                (tally.expires, tally.ttl_s) = (tally.expires + 1, tally.ttl_s + u64::from(seconds));
-            }
-            if look.names_of == Some(database) && matches {
+            if look.names_of.is_none() {
+                piece.tallies.entry(database).or_default().count(entry.item.remaining_s);
+            } else if look.names_of == Some(database) && matches {
                 bytes += name.len();
                 piece.names.push(name.to_vec());
             }
@@ -788,9 +714,6 @@ const KEYS_BYTES_MAX: usize = 64 << 20;
 const PIECES_MAX: usize = 64;
 /// Most keys of a node of a ring that `INFO` counts one by one.
 const WALKED_KEYS_MAX: u64 = 4_000;
-const DELETED_AT_ONCE: usize = 200;
-const DISK_PAUSE_MS: u64 = 5;
-const RANDOM_TRIES: usize = 32;
 
 #[cfg(test)]
 mod tests {

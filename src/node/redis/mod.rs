@@ -37,6 +37,7 @@ mod key_counts;
 pub mod keyspace;
 mod orders;
 pub(crate) mod pubsub;
+mod restrictions;
 pub mod sample;
 pub mod server;
 mod slow_calls;

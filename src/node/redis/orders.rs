@@ -11,7 +11,7 @@
 //! Lives here: from the words to an order. Not here: its effect (`txn`).
 
 use super::server::clients;
-use super::txn::{cross_database, global};
+use super::txn::cross_database;
 use super::{RedisState, Refusal, refused};
 use crate::call;
 use crate::call::builtin::query::Order;
@@ -55,8 +55,7 @@ pub(super) fn hand_over(
 pub(super) fn under_lock(redis: &RedisState, question: &OwnedQuestion, request: &ControlRequest) -> Option<ControlRequest> {
     let (keyspace, &OwnedQuestion { name, is_resp3, database, .. }) = (&redis.keyspace, question);
     let is_ordered = keyspace.cores.shared.databases.ordered.has(database);
-    let number =
-        redis.registry.find(name).filter(|_| keyspace.is_alone() && !is_ordered && global::is_possible(&keyspace.cores))?;
+    let number = redis.registry.find(name).filter(|_| keyspace.is_alone() && !is_ordered)?;
     let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
     let batch = batch_of(Call { number, is_resp3, database, ..Call::default() }, &words);
     Some(ControlRequest { control: OwnedControl::Together(OwnedTogether::Call { batch, may_wait: false }), ..*request })

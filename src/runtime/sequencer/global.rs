@@ -45,9 +45,12 @@ impl Drop for GlobalLock {
 }
 
 impl Core {
-    /// Logs the turn's changes like `log_turn`, unless a global lock is held. A long lock does not keep other protocols from the disk.
+    /// Logs the turn's changes like `log_turn`, unless a global lock is held. A long lock does not keep other protocols from the disk,
+    /// and many changes do not fill the memory.
     pub(in crate::runtime) fn log_turn_outside_lock(&mut self) -> bool {
-        let is_within = |since: Monotonic| self.context.at < since + limits::LOG_BEHIND_MS_MAX;
+        let is_within = |since: Monotonic| {
+            self.context.at < since + limits::LOG_BEHIND_MS_MAX && !self.context.shard.engine.has_full_journal()
+        };
         !self.context.mesh.sequencer.locked_since.is_some_and(is_within) && self.log_turn()
     }
 

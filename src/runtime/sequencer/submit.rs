@@ -30,6 +30,15 @@ struct Refused {
     reply: Buffer,
 }
 
+impl Refused {
+    #[cold]
+    fn of(batch: &Batch, entry: &Entry, line: &'static str) -> Self {
+        let mut reply = Buffer::default();
+        protocol::encode(&batch.request(entry).framing, b"", &Reply::Error(Error::Line(line)), &mut reply);
+        Self { ticket: entry.ticket, reply }
+    }
+}
+
 impl Core {
     /// Submits the requests that are ready. Returns whether there were any.
     pub(super) fn submit_batches(&mut self) -> bool {
@@ -114,7 +123,9 @@ fn send(
         }
         return false;
     }
-    if !hop(batch, ready, context) {
+    if is_locked_by_script(context) && ready.iter().all(|entry| entry.role == Role::Alone) {
+        refused.extend(ready.iter().map(|entry| Refused::of(batch, entry, BUSY)));
+    } else if !hop(batch, ready, context) {
         let endpoint = &mut context.mesh.sequencer;
         let is_claimed = has_claimed_key(batch, ready, claims);
         let is_overdue = is_claimed || waits_for_disk(ready, &endpoint.shared);
@@ -150,15 +161,17 @@ fn send_overdue(batch: &Batch, ready: &[Entry], claims: &Claims, endpoint: &mut 
             _ => None,
         };
         for entry in command {
-            let Some(line) = refusal else {
-                outgoing(endpoint, entry).push_from(batch, entry, entry.role == Role::Alone);
-                continue;
-            };
-            let mut reply = Buffer::default();
-            protocol::encode(&batch.request(entry).framing, b"", &Reply::Error(Error::Line(line)), &mut reply);
-            refused.push(Refused { ticket: entry.ticket, reply });
+            match refusal {
+                Some(line) => refused.push(Refused::of(batch, entry, line)),
+                None => outgoing(endpoint, entry).push_from(batch, entry, entry.role == Role::Alone),
+            }
         }
     }
+}
+
+/// Whether a script has held the global lock, or kept it waiting, beyond `busy-reply-threshold`.
+fn is_locked_by_script(context: &Context) -> bool {
+    context.mesh.sequencer.locked_since.is_some() && context.mesh.shared.services.scripts.runs.has_busy()
 }
 
 /// Whether a crash could keep one of these writes without an earlier one of their connection, unless the logs have epochs.

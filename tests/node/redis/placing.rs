@@ -41,7 +41,7 @@ fn a_script_with_the_flag_no_writes_passes_a_pause_of_writes() {
 }
 
 /// Runs until it is killed, with a list of its own that it has not named.
-const ENDLESS: &str = "redis.call('llen', ARGV[1] .. 'jobs') redis.call('dbsize') while true do end";
+const ENDLESS: &str = "redis.call('llen', ARGV[1] .. 'jobs') redis.call('pubsub', 'numpat') while true do end";
 
 /// A long list is away from its core while a script has it. An open script in place must not find it empty.
 #[test]

@@ -17,10 +17,13 @@ use crossbeam_channel::bounded;
 use super::cross_database::Queued;
 use super::{Precedence, Ran, Transactions, global, local};
 use crate::call::batch::{self, Batch, reach};
+use crate::call::builtin::query::Query;
 use crate::call::{Answer, Protocol, Registry};
 use crate::command::{Call, Question};
 use crate::key::KeyName;
 use crate::node::control::{Action, patiently};
+use crate::node::redis::definitions::query_of;
+use crate::node::redis::written;
 use crate::runtime::shared::requests::OwnedControl;
 
 /// Executes a transaction, and returns its reply.
@@ -42,14 +45,12 @@ pub(super) fn execute(
     if transactions.is_ring() {
         return run_in_parts(transactions, batch, watched, protocol, Precedence::Newcomer);
     }
-    let lock =
-        local::admit(transactions, batch).and_then(|()| match global::is_wanted_by(transactions, batch, !watched.is_empty()) {
-            true => global::lock(transactions, batch),
-            false => Ok(None),
-        });
-    match lock {
-        Ok(_lock) => run_in_parts(transactions, batch, watched, protocol, Precedence::Admitted),
+    match local::admit(transactions, batch) {
         Err(refusal) => refusal,
+        Ok(()) if global::is_wanted_by(transactions, batch, !watched.is_empty()) && !global::lock_for(transactions, batch) => {
+            local::busy()
+        }
+        Ok(()) => run_in_parts(transactions, batch, watched, protocol, Precedence::Admitted),
     }
 }
 
@@ -106,10 +107,17 @@ fn run(
     bytes
 }
 
-/// Sends a command to the control plane, and returns its reply.
+/// Executes a command for the control plane, and returns its reply.
 pub(super) fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<u8> {
     let name = transactions.registry.spec(call.number).map_or("", |spec| spec.name);
     let question = Question { name, words, is_line: call.is_line, is_resp3: call.is_resp3, database: call.database };
+    // The control thread would answer nobody else during a long walk.
+    if let Some(Query::Keyspace(query)) = query_of(name).filter(|_| !transactions.is_ring()) {
+        return written(&question.into(), |words, answer| {
+            transactions.restrictions.allow(query, &transactions.persistence, &transactions.cores)?;
+            transactions.keyspace().execute(query, call.database, None, &words[1..], answer)
+        });
+    }
     let (done, told) = bounded(1);
     // The channel closes only when the node stops.
     let _ = transactions.actions.send(Action { control: OwnedControl::Server(question.into()), done });

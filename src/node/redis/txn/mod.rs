@@ -28,6 +28,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use self::cross_database::Queued;
 use self::ring::CrossNode;
+use super::keyspace::Keyspace;
+use super::restrictions::Restrictions;
 use super::slow_calls;
 use crate::arena::deferred;
 use crate::call::batch::{self, Batch, Runner, reach};
@@ -44,6 +46,7 @@ use crate::node::start::{StartError, start_thread};
 use crate::observe::slow::SlowCall;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
+use crate::runtime::sequencer::GlobalLock;
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::shared::waiters::{Client, POLL_PERIOD, Waiters};
 use crate::runtime::shared::watches::Seen;
@@ -53,7 +56,7 @@ mod blocking;
 mod cold_keys;
 pub(super) mod cross_database;
 mod engines;
-pub(super) mod global;
+mod global;
 mod local;
 mod mixed;
 mod pause;
@@ -95,6 +98,8 @@ pub(in crate::node) fn start_with(
         routes: Routes::new(options.cores, options.buckets),
         published,
         persistence,
+        restrictions: Restrictions::of(options),
+        global_lock: Default::default(),
         random,
         answer_bytes_max: deferred::answer_bytes_max((options.memory_mb as usize) << 20, options.item_bytes_max as usize),
         absent_watched: Vec::new(),
@@ -123,6 +128,9 @@ struct Transactions {
     routes: Routes,
     published: Arc<RingState>,
     persistence: Persistence,
+    restrictions: Restrictions,
+    /// Held from the first command that needs it to the end of its request.
+    global_lock: std::cell::OnceCell<GlobalLock>,
     random: Random,
     /// See `Keys::answer_bytes_max`.
     answer_bytes_max: usize,
@@ -223,6 +231,11 @@ impl Transactions {
         self.published.view().is_some()
     }
 
+    /// The keys of a standalone node.
+    fn keyspace(&self) -> Keyspace {
+        Keyspace { cores: self.cores.clone(), published: self.published.clone(), caller: None, registry: self.registry }
+    }
+
     fn handle(&mut self, ControlRequest { core, ticket, control, .. }: ControlRequest) {
         let client = Client { core, ticket };
         let OwnedControl::Together(request) = control else { return };
@@ -269,6 +282,7 @@ impl Transactions {
             }
         };
         self.tell_events();
+        self.global_lock.take();
         if ticket != Ticket::NOBODY {
             blocking::serve_woken(self);
             self.answer_when_saved(client, bytes);

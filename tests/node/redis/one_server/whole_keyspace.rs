@@ -2,16 +2,19 @@
 //!
 //! Lives here: these stories. Not here: their place in the order of all commands (`histories`).
 
+use std::net::TcpStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use support::mock_upstream::MockUpstream;
+use support::node::{Client, Node};
 use support::redis::Redis;
 use support::wait::until;
 
 use super::{connect, keys, mset, start, start_with_shard_ports};
-use crate::disk::folder::Site;
+use crate::disk::folder::{Site, array};
+use crate::redis::key_of;
 
 /// Symptom: `FLUSHALL` left a part of an `MSET`, and `DBSIZE` counted one. Cause: they reached the cores one by one. Cure: the global lock.
 #[test]
@@ -43,22 +46,129 @@ fn expect_whole_flushes(options: &str) {
     counts.iter().for_each(|count| assert!(count.ends_with("OK; 0") || count.ends_with("OK; 16"), "{count}"));
 }
 
-#[test]
-#[ignore = "slow"]
-fn the_size_of_a_large_database_counts_all_keys_of_an_mset_or_none() {
-    let server = start("--cores 4");
-    let (mut writer, mut client) = (connect(&server), connect(&server));
+/// Runs `check` while another client repeats these commands.
+fn beside(server: &Node, commands: &[String], check: impl FnOnce(&mut Redis) + Send) {
+    let (mut writer, mut client) = (connect(server), connect(server));
+    std::thread::scope(|scope| {
+        let checking = scope.spawn(|| check(&mut client));
+        while !checking.is_finished() {
+            commands.iter().for_each(|command| _ = writer.ask(command));
+        }
+    });
+}
+
+/// Asks many times, and expects one of the last replies.
+fn expect_either(client: &mut Redis, count: usize, commands: &str, replies: [&str; 2]) {
+    for _ in 0..count {
+        let answers = client.ask(commands);
+        assert!(replies.contains(&answers.rsplit("; ").next().unwrap()), "{commands}: {answers}");
+    }
+}
+
+fn fill_others(client: &mut Redis) {
     let others: String = (0..25_000).map(|number| format!(" other{number} v")).collect();
     assert_eq!(client.ask(&format!("MSET{others}")), "OK");
-    let changes = [mset(16, "v"), format!("DEL{}", keys(16))];
-    std::thread::scope(|scope| {
-        let counting =
-            scope.spawn(|| (0..300).map(|_| client.ask("DBSIZE")).find(|count| count != "25000" && count != "25016"));
-        while !counting.is_finished() {
-            changes.iter().for_each(|change| _ = writer.ask(change));
-        }
-        assert_eq!(counting.join().unwrap(), None);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_walk_over_a_large_database_meets_all_keys_of_an_mset_or_none() {
+    let server = start("--cores 4");
+    fill_others(&mut connect(&server));
+    beside(&server, &[mset(10, "v"), format!("DEL{}", keys(10))], |client| {
+        expect_either(client, 300, "DBSIZE", ["25000", "25010"]);
+        expect_either(client, 30, "KEYS k*", ["", keys(10).trim_start()]);
+        expect_either(client, 30, "EVAL return(#redis.call('keys','k*')) 0", ["0", "10"]);
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_flush_of_a_large_database_beside_another_is_of_one_instant() {
+    let server = start("--cores 4");
+    assert_eq!(connect(&server).ask("SELECT 1; SET kept 1"), "OK; OK");
+    let (mut client, mut reader) = (connect(&server), connect(&server));
+    let exists: String = (0..100).fold("EXISTS".into(), |command, number| format!("{command} other{number}"));
+    for _ in 0..3 {
+        fill_others(&mut client);
+        client.send("FLUSHDB");
+        let count = std::iter::repeat_with(|| reader.ask(&exists)).find(|count| count != "100");
+        assert_eq!([count.unwrap(), client.answer()], ["0", "OK"]);
+    }
+    assert_eq!(client.ask("DBSIZE; SELECT 1; KEYS *"), "0; OK; kept");
+}
+
+#[test]
+#[ignore = "slow"]
+fn nothing_comes_between_the_counts_of_a_script_or_transaction() {
+    let source = MockUpstream::start();
+    let server = start(&format!("--cores 4 --upstream {}", source.option("u:/write=through")));
+    beside(&server, &[mset(10, "v"), format!("DEL{}", keys(10))], |client| {
+        expect_either(client, 200, "EVAL return({redis.call('dbsize'),redis.call('dbsize')}) 0", ["0 0", "10 10"]);
+        expect_either(client, 200, "MULTI; EXISTS k0; DBSIZE; EXISTS k9; EXEC", ["0 0 0", "1 10 1"]);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_scan_and_a_random_key_see_no_step_of_a_transaction() {
+    let server = start("--cores 4");
+    assert_eq!(connect(&server).ask("SET a 1"), "OK");
+    beside(&server, &["MULTI; RENAME a step; TIME; TIME; RENAME step a; EXEC".into()], |client| {
+        expect_either(client, 300, "RANDOMKEY", ["a"; 2]);
+        expect_either(client, 300, "SCAN 0 COUNT 1000", ["0 a"; 2]);
+    });
+}
+
+#[test]
+fn a_random_key_of_a_script_follows_its_writes() {
+    let server = start("--cores 4");
+    let mut client = connect(&server);
+    let after = |writes: &str| format!("EVAL {writes}return(redis.call('randomkey')) 0");
+    assert_eq!(client.ask(&after("redis.call('set','k0',1)")), "k0");
+    assert_eq!(client.ask(&after("redis.call('del','k0')")), "nil");
+    for _ in 0..10 {
+        assert_eq!(client.ask(&format!("{}; {}", mset(4, "v"), after("redis.call('del','k0','k1','k3')"))), "OK; k2");
+    }
+}
+
+/// Symptom: beside a long script, KEYS and SCAN left out its core after 10 s, and reported no error.
+#[test]
+fn commands_about_all_keys_are_refused_beside_a_long_script() {
+    let (_server, addresses) = start_with_shard_ports();
+    let [mut runner, mut client] = addresses.each_ref().map(|address| Redis::connect(address));
+    assert_eq!(client.ask(&format!("{}; CONFIG SET busy-reply-threshold 1", mset(8, "v"))), "OK; OK");
+    runner.send_words(&["EVAL", "while true do end", "0"]);
+    until(|| is_busy(Client::new(TcpStream::connect(&addresses[1]).unwrap()), &key_of(0)));
+    for command in ["KEYS *", "SCAN 0", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "MULTI; FLUSHDB; EXEC"] {
+        assert!(client.ask(command).contains("BUSY Redis is busy"), "{command}");
+    }
+    assert_eq!(client.ask("SCRIPT KILL"), "OK");
+    assert!(runner.answer().starts_with("ERR Script killed"));
+    until(|| client.ask("DBSIZE") == "8");
+}
+
+#[test]
+fn a_long_script_that_has_counted_the_keys_makes_all_of_them_busy() {
+    let server = start("--cores 4");
+    let [mut runner, mut client] = [(); 2].map(|()| connect(&server));
+    assert_eq!(client.ask(&format!("{}; CONFIG SET busy-reply-threshold 1", mset(8, "v"))), "OK; OK");
+    let script = "redis.call('dbsize') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('dbsize')";
+    runner.send_words(&["EVAL", script, "0"]);
+    until(|| is_busy(server.connect(), "k0"));
+    for command in ["GET k0", "INCR n", "MGET k0 k1", &mset(16, "w")] {
+        assert!(client.ask(command).starts_with("BUSY"), "{command}");
+    }
+    assert_eq!([connect(&server).ask("PSUBSCRIBE go"), runner.answer()], ["psubscribe go 1", "8"]);
+    until(|| client.ask("MGET k0 k7 k8") == "v v nil");
+}
+
+/// Whether a read gets `BUSY`. One that comes before the threshold waits for the script instead, so its connection is dropped.
+fn is_busy(mut reader: Client, key: &str) -> bool {
+    reader.stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    reader.send(array(&format!("STRLEN {key}")));
+    let mut first = [0];
+    reader.stream.peek(&mut first).is_ok() && first == *b"-"
 }
 
 #[test]
@@ -87,16 +197,6 @@ fn a_flush_that_meets_a_long_script_is_refused_whole_and_lets_the_others_go_on()
     // A machine without a free CPU may begin the script behind the flush.
     let count = client.ask("DBSIZE");
     assert!((answer.starts_with("BUSY") && count == "8") || (answer == "OK" && count == "0"), "{answer}: {count}");
-}
-
-#[test]
-#[ignore = "slow"]
-fn walks_over_more_keys_than_the_lock_allows_are_answered() {
-    let server = start("--cores 2 -m 64");
-    let mut client = connect(&server);
-    assert_eq!(client.ask(&format!("{}; SELECT 1; SET other 1; SELECT 0", mset(20_000, "v"))), "OK; OK; OK; OK");
-    assert_eq!(client.ask("DBSIZE; KEYS k19999; MULTI; DEL k0; DBSIZE; EXEC"), "20000; k19999; OK; QUEUED; QUEUED; 1 19999");
-    assert_eq!(client.ask("FLUSHDB; DBSIZE; SELECT 1; DBSIZE"), "OK; 0; OK; 1");
 }
 
 /// Symptom: a crash kept the flush of a transaction without its new keys. Cause: one core has no epochs, and logged each step of the

@@ -4,7 +4,7 @@
 //! ```text
 //!   redis.call --> Stage --+-- standalone node: keys are borrowed at their first use, and all go back at the end   `local`
 //!                          +-- ring: the command goes to the coordinator of its key, which stays locked            `ring`
-//!                          +-- KEYS, SCAN, INFO: the control plane answers                                         `scans`
+//!                          +-- KEYS, SCAN, INFO: as for a transaction, corrected by the own writes                 `scans`
 //! ```
 //!
 //! A script releases no key before it ends, and one script runs at a time, so each script appears to run at one instant.
@@ -15,12 +15,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::{Transactions, mixed};
+use super::{Transactions, global, mixed};
 use crate::call::batch::{self, Batch, Runner};
 use crate::call::builtin::may_be_queued;
 use crate::call::databases::Databases;
 use crate::call::images::Images;
-use crate::call::scripts::{Host, Scripts, Step, is_script};
+use crate::call::scripts::{BUSY, Host, Scripts, Step, is_script};
 use crate::call::words::with_words;
 use crate::call::{Answer, Deadline, Done, Event, Fault, Keys, Large, Protocol, Put, Random, Registry, Stored, Work, flag};
 use crate::command::Call;
@@ -240,11 +240,14 @@ impl<S: Source> Host for Stage<S> {
         if !may_be_queued(step.spec) || step.spec.flags & flag::WRITE != 0 {
             return Err(Fault::Line("ERR This Redis command is not allowed from script"));
         }
+        if global::is_about_all_keys(step.spec.name) && !global::lock(self.source.transactions()) {
+            return Err(Fault::Line(BUSY));
+        }
         let (database, mut words) = (self.database_of(step), Vec::new());
         step.words.iter().for_each(|word| Answer::new(&mut words, Protocol::Resp2).bulk(word));
         let told = mixed::ask(self.source.transactions(), call_of(step, database, answer.protocol()), &words);
         self.images(database);
-        if scans::amend(step, &told, (database, &mut self.copies), self.registry, answer).is_none() {
+        if scans::amend(step, &told, (database, &mut self.copies), self.source.transactions(), answer).is_none() {
             answer.raw(&told);
         }
         Ok(())

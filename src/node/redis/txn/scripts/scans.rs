@@ -1,4 +1,4 @@
-//! Corrects the replies of `KEYS`, `SCAN` and `DBSIZE` within a script whose writes have not reached their cores yet.
+//! Corrects the replies of `KEYS`, `SCAN`, `RANDOMKEY` and `DBSIZE` within a script whose writes have not reached their cores yet.
 //!
 //! ```text
 //!   the cores report: a b c      the script has deleted b and created d      it sees: a c d
@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::Copies;
 use crate::call::scripts::Step;
-use crate::call::{Answer, Keys as _, Kind, Registry, parse_integer};
+use crate::call::{Answer, Keys as _, Kind, parse_integer};
+use crate::node::redis::txn::Transactions;
 use crate::resp::Reader;
 use crate::types::glob;
 
@@ -20,7 +21,7 @@ pub(super) fn amend(
     step: &Step<'_>,
     told: &[u8],
     (database, copies): (u8, &mut Copies),
-    registry: &Registry,
+    transactions: &Transactions,
     answer: &mut Answer<'_>,
 ) -> Option<()> {
     let images = copies.images.get_mut(&database)?;
@@ -39,6 +40,18 @@ pub(super) fn amend(
             answer.integer((count + made.len() as i64 - removed.len() as i64).max(0));
             return Some(());
         }
+        "randomkey" if !transactions.is_ring() && !told.starts_with(b"-") => {
+            let name = match (reader.element()?.as_bulk(), made.first()) {
+                (Some(drawn), _) if !removed.contains(drawn) => return None,
+                (_, Some((name, _))) => Some(name.to_vec()),
+                _ => transactions.keyspace().first_name(database, |name| !removed.contains(name)).ok()?,
+            };
+            match name {
+                Some(name) => answer.bulk(&name),
+                None => answer.null(),
+            }
+            return Some(());
+        }
         "keys" => {
             reader.array()?;
             (Some(step.words[1]), None)
@@ -55,6 +68,7 @@ pub(super) fn amend(
         }
         _ => return None,
     };
+    let registry = transactions.registry;
     let is_of_kind =
         |own| kind.is_none_or(|kind| registry.type_of(own).is_some_and(|row| kind.eq_ignore_ascii_case(row.name.as_bytes())));
     made.retain(|(name, own)| pattern.is_none_or(|pattern| glob::matches(pattern, name)) && is_of_kind(*own));
