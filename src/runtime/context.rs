@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 
 use super::connection::peer::PeerSetup;
-use super::mesh::Mesh;
+use super::mesh::{CoreSet, Mesh};
 use super::os::clock::TICK_NS_MAX;
 // Released under this path.
 pub use super::shared::requests::{
@@ -91,6 +91,8 @@ pub(super) struct Executor<'a> {
     pub counters: &'a mut Counters,
     pub commands: &'a mut Commands,
     pub options: &'a protocol::Options,
+    pub shared: &'a super::shared::Shared,
+    pub channels: &'a Sender<ControlRequest>,
     pub now: Timestamp,
 }
 
@@ -357,7 +359,7 @@ impl Context {
     pub fn ask(&self, request: ControlRequest) {
         let sender = match request.control {
             OwnedControl::Together(_) => &self.together,
-            OwnedControl::Channels(_) => return self.mesh.shared.tell_channels(&self.channels, request),
+            OwnedControl::Channels(_) => return self.mesh.shared.tell_channels(&self.channels, CoreSet::default(), request),
             _ => &self.control,
         };
         // The channel closes only when the node ends; the connection is then closed too.

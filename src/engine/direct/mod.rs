@@ -139,13 +139,15 @@ impl Engine {
         direct.is_prompt = may_open && !holds_answers && ring.is_none();
     }
 
-    /// The cheap part of `publish`, for a lone node whose answers wait for no disk. Between two commands.
+    /// The cheap part of `publish`, for a lone node whose answers wait for no disk. Between two commands. A write shows only
+    /// after its events are sent, because the events of a reader's next write must follow them.
     #[inline]
     pub(crate) fn publish_writes(&mut self) {
         if let Some(direct) = &self.direct
             && direct.exposed.has_closed()
             && direct.is_prompt
             && self.lent.is_empty()
+            && !self.listeners.has_events()
         {
             direct.exposed.open_closed();
         }

@@ -52,6 +52,12 @@ impl Engine {
         self.listeners.has_news()
     }
 
+    /// Whether writes cause keyspace events, and not only expiries and evictions.
+    #[inline]
+    pub(crate) fn has_events_of_writes(&self) -> bool {
+        self.listeners.wants_events_of_writes()
+    }
+
     /// Takes the keyspace events since the last call.
     #[inline]
     pub fn take_events(&mut self) -> Option<Vec<Event>> {

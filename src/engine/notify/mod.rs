@@ -158,6 +158,11 @@ impl Listeners {
     }
 
     #[inline]
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    #[inline]
     pub fn take_events(&mut self) -> Option<Vec<Event>> {
         take_any(&mut self.events)
     }

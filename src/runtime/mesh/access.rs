@@ -347,19 +347,21 @@ impl Outbox {
         take_news(engine, tells_of).into_iter().for_each(|control| self.send(core, control));
     }
 
-    /// Sends the events and messages of a request that has run on `core`.
-    pub(super) fn tell_events(&self, core: ShardId, events: Vec<Event>) {
+    /// Sends the events and messages of a request that has run on the engines of these cores.
+    pub(super) fn tell_events(&self, core: ShardId, cores: CoreSet, events: Vec<Event>) {
         if !events.is_empty() {
-            self.send(core, OwnedControl::Channels(ChannelRequest::Events { events }));
+            let control = OwnedControl::Channels(ChannelRequest::Events { events });
+            self.shared.tell_channels(&self.channels, cores, ControlRequest::internal(core, Ticket::NOBODY, control));
         }
     }
 
+    /// Sends news of the engine of `core`.
     pub(super) fn send(&self, core: ShardId, control: OwnedControl) {
         let request = ControlRequest::internal(core, Ticket::NOBODY, control);
         match request.control {
             // The queue closes only when the node ends.
             OwnedControl::Together(_) => _ = self.together.send(request),
-            _ => self.shared.tell_channels(&self.channels, request),
+            _ => self.shared.tell_channels(&self.channels, CoreSet::only(core.0.into()), request),
         }
     }
 }

@@ -163,7 +163,7 @@ impl Arrivals<'_> {
                 self.outbox.tell_news(ShardId(core as u16), self.engines.get(index), |_| true);
             }
         }
-        self.outbox.tell_events(self.core, ran.events);
+        self.outbox.tell_events(self.core, cores, ran.events);
         match ran.wait {
             Some(_) => Attempt::Waits,
             None if is_done => Attempt::Answered(ran.reply),

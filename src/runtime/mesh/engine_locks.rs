@@ -175,7 +175,7 @@ impl<'a> Locks<'a> {
         self.engines()
             .filter(|(_, engine)| engine.has_news())
             .for_each(|(core, engine)| outbox.tell_news(core, engine, |_| true));
-        outbox.tell_events(self.own, events);
+        outbox.tell_events(self.own, self.cores, events);
     }
 
     fn release(&mut self) {

@@ -38,6 +38,8 @@ pub(crate) struct Batch {
     pub(super) lock: Option<Arc<AtomicBool>>,
     /// One of its requests may write, once the batch is submitted.
     pub(super) writes: bool,
+    /// Each of its writes has a slot in `shared::event_order`.
+    pub(super) has_event_slots: bool,
     entries: Vec<Entry>,
     details: Vec<Details>,
     /// Key, words and value of each entry, then the short replies.
@@ -119,6 +121,7 @@ impl Batch {
             task,
             lock: None,
             writes: false,
+            has_event_slots: false,
             entries,
             details,
             bytes,
@@ -297,7 +300,7 @@ impl Batch {
 
     pub(super) fn clear(&mut self) {
         (self.starved_since, self.done_count, self.body_bytes, self.writes) = (None, 0, 0, false);
-        self.lock = None;
+        (self.lock, self.has_event_slots) = (None, false);
         self.entries.clear();
         self.details.clear();
         self.bytes.clear();

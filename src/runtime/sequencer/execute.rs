@@ -134,6 +134,9 @@ impl Core {
         if batch.lock.as_ref().is_some_and(|is_held| self.stops_at(is_held)) {
             return false;
         }
+        if batch.has_event_slots {
+            self.context.tell_changes();
+        }
         let (start, has_flash) = (batch.done_count, self.context.shard.engine.has_flash());
         while batch.done_count < batch.entries().len() {
             if has_flash && let Some(is_stalled) = self.stall_ahead(batch, batch.done_count == start) {
@@ -171,6 +174,10 @@ impl Core {
                 }
                 Served::Later => {}
             }
+            if batch.has_event_slots && batch.entries()[batch.done_count].writes {
+                let Context { mesh, shard, channels, .. } = &mut self.context;
+                mesh.shared.tell_write(channels, shard.id, shard.engine.take_events());
+            }
             // After one request has waited in vain, the others of its batch do not wait as long again.
             batch.starved_since.take_if(|since| self.context.at < *since + limits::STARVED_MS_MAX);
             batch.done_count += 1;
@@ -203,10 +210,11 @@ impl Core {
 
     /// Executes the batches of a core on that core's engine, which is cheaper than its wake-up.
     pub(super) fn borrow_or_wake(&mut self, target: usize) {
-        let Context { mesh, shard, commands, now, protocol: options, .. } = &mut self.context;
+        let Context { mesh, shard, commands, now, protocol: options, channels, .. } = &mut self.context;
         let (core, mut count) = (ShardId(target as u16), 0);
         if let Some(mut borrowed) = (!shard.observer.is_on()).then(|| mesh.access.borrow(core, *now)).flatten() {
-            let mut executor = Executor { counters: &mut shard.counters, commands, options, now: *now };
+            let mut executor =
+                Executor { counters: &mut shard.counters, commands, options, shared: &mesh.shared, channels, now: *now };
             count = mesh.sequencer.execute_pending(core, borrowed.engine(), &mut executor);
         }
         mesh.access.counts.borrowed += count as u64;
@@ -287,6 +295,9 @@ impl Executor<'_> {
             admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
             let Some(has_failed) = has_failed else { break };
             self.commands.count(Context::number_in(self.options, &command.verb, &request.framing.head), has_failed);
+            if batch.has_event_slots && entry.writes {
+                self.shared.tell_write(self.channels, batch.target, engine.take_events());
+            }
             batch.push_reply(entry.ticket, scratch, false);
             batch.done_count += 1;
         }

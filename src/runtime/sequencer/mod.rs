@@ -101,6 +101,8 @@ pub(crate) struct Endpoint {
     staged: Vec<u32>,
     /// The parts of the submission that is being made.
     outgoing: Vec<Batch>,
+    /// The core of each of its writes, in their order. `None` unless writes cause keyspace events.
+    written: Option<Vec<ShardId>>,
     /// Batches that have left the queue. Between two turns there are some only if the first is `Busy`.
     running: VecDeque<Batch>,
     /// Requests that come before those of `running`, and wait for the flash tier.
@@ -258,6 +260,7 @@ impl Endpoint {
             locked_since: None,
             staged,
             outgoing,
+            written: None,
             running,
             stalled: Stalled::default(),
             finished,

@@ -99,11 +99,13 @@ impl Core {
     }
 
     /// Sets aside the next request of a batch, which is `Busy` since `starved_since` or held back, and the later ones of its
-    /// connection. Returns false if too much is stalled: the request then holds up all batches.
+    /// connection. Returns false if too much is stalled, or their events have slots that must be filled in order: the request then
+    /// holds up all batches.
     #[cold]
     pub(super) fn stall(&mut self, batch: &mut Batch, starved_since: Option<Monotonic>) -> bool {
         let (engine, endpoint) = (&mut self.context.shard.engine, &mut self.context.mesh.sequencer);
-        if endpoint.stalled.batches.iter().map(Batch::bytes).sum::<usize>() >= BYTES_MAX {
+        let has_slots = batch.has_event_slots && batch.next_of_connection().iter().any(|entry| entry.writes);
+        if has_slots || endpoint.stalled.batches.iter().map(Batch::bytes).sum::<usize>() >= BYTES_MAX {
             batch.starved_since = starved_since.or(batch.starved_since);
             return false;
         }

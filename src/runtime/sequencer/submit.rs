@@ -22,6 +22,7 @@ use crate::runtime::context::Context;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::CoreSet;
 use crate::runtime::mesh::record::{ReplyBytes, Request};
+use crate::sync::lock;
 use crate::{limits, protocol};
 
 /// The reply to one key of a command that is not submitted.
@@ -47,6 +48,7 @@ impl Core {
         self.context.mesh.sequencer.bound_spares(self.context.arena.limit_bytes());
         let (shared, mut any) = (self.context.mesh.sequencer.shared.clone(), false);
         let mut staged = std::mem::take(&mut self.context.mesh.sequencer.staged);
+        self.context.mesh.sequencer.written = self.context.shard.engine.has_events_of_writes().then(Vec::new);
         let (claims, mut refused) = (shared.claims(), Vec::new());
         staged.retain(|&id| {
             let Some(connection) = self.connections.get_mut(id as usize) else { return false };
@@ -71,7 +73,12 @@ impl Core {
         let (endpoint, mut targets) = (&mut self.context.mesh.sequencer, CoreSet::default());
         endpoint.staged = staged;
         if !endpoint.outgoing.is_empty() {
-            shared.submit(endpoint.outgoing.drain(..).inspect(|batch| targets.insert(batch.target.0.into())));
+            let mut queues = lock(&shared.queues);
+            shared.enqueue(&mut queues, endpoint.outgoing.drain(..).inspect(|batch| targets.insert(batch.target.0.into())));
+            // After the batches are pending: a write that does not wait for them must not get a place behind them.
+            if let Some(written) = endpoint.written.take().filter(|written| !written.is_empty()) {
+                self.context.mesh.shared.services.channels.order.reserve(&written);
+            }
         }
         drop(claims);
         refused.into_iter().for_each(|Refused { ticket, reply }| self.place(ticket, ReplyBytes::Inline(&reply.bytes)));
@@ -208,10 +215,14 @@ fn waits_for_disk(entries: &[Entry], sequencer: &Sequencer) -> bool {
         .any(|entry| entry.writes && entry.role == Role::Alone && sequencer.signals(entry.core).is_behind.load(Relaxed))
 }
 
-/// The part of this submission for the core of a request.
+/// The part of this submission to which a request must be added.
 fn outgoing<'e>(endpoint: &'e mut Endpoint, entry: &Entry) -> &'e mut Batch {
+    if let Some(written) = endpoint.written.as_mut().filter(|_| entry.writes) {
+        written.push(entry.core);
+    }
     let index = endpoint.outgoing.binary_search_by_key(&entry.core.0, |batch| batch.target.0).unwrap_or_else(|index| {
-        let batch = endpoint.take_spare(Use::Sorted, entry.core);
+        let mut batch = endpoint.take_spare(Use::Sorted, entry.core);
+        batch.has_event_slots = endpoint.written.is_some();
         endpoint.outgoing.insert(index, batch);
         index
     });

@@ -12,6 +12,7 @@
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
 //! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
+//! | `event_order` | the events that wait for earlier writes on other cores |
 //! | `waiters`, `waiter_keys`, `hash_filter` | the blocked clients; the other keys that a write reaches through them; a test for both without a lock |
 //! | `watches` | the keys that connections watch |
 //! | `sequencer_faults` | injected faults, for tests |
@@ -20,8 +21,9 @@
 
 pub(crate) mod backend;
 pub(crate) mod broker;
-pub(super) mod core_set;
+pub(crate) mod core_set;
 pub(super) mod disk_watermarks;
+mod event_order;
 mod hash_filter;
 pub(super) mod monitors;
 pub(crate) mod outages;

@@ -11,7 +11,8 @@
 //!   while it is half full:  lines of MONITOR       are dropped and counted, so that they never make a publisher wait
 //! ```
 //!
-//! Lives here: this choice, the bound, and the statistics of that thread. Not here: the thread (`node::redis::pubsub`).
+//! Lives here: this choice, the bound, and the statistics of that thread. Not here: the thread (`node::redis::pubsub`), the wait for
+//! earlier writes (`event_order`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -21,9 +22,12 @@ use crossbeam_channel::Sender;
 
 use super::Shared;
 use super::broker::{Broker, Publication};
+use super::core_set::CoreSet;
+use super::event_order::{EventOrder, Held};
 use super::monitors::Monitors;
 use super::requests::{ChannelRequest, ControlRequest, OwnedControl};
-use crate::call::monitor;
+use crate::call::{Event, monitor};
+use crate::routing::{ShardId, Ticket};
 
 /// The size and the drop counters of the queue, shared by all threads of a node.
 #[derive(Debug, Default)]
@@ -31,6 +35,7 @@ pub(crate) struct ChannelQueue {
     /// Of the requests that the thread has not finished.
     bytes: AtomicUsize,
     pub broker: Broker,
+    pub order: EventOrder<ControlRequest>,
     /// An invalidation of all keys is queued in place of dropped ones.
     invalidates_all: AtomicBool,
     /// Events, and messages published within transactions, that were dropped because the queue was full.
@@ -93,17 +98,36 @@ impl ChannelQueue {
 }
 
 impl Shared {
-    /// The broker, unless the pub/sub thread has an earlier request, or must pass messages on to other nodes.
+    /// The broker, unless an earlier request waits, or the pub/sub thread must pass messages on to other nodes.
     pub(in crate::runtime) fn free_broker(&self) -> Option<&Broker> {
+        (self.services.channels.order.bytes() == 0).then(|| self.broker_without_thread())?
+    }
+
+    fn broker_without_thread(&self) -> Option<&Broker> {
         let queue = &self.services.channels;
         (self.services.is_standalone() && queue.bytes.load(Acquire) == 0).then_some(&queue.broker)
     }
 
+    /// Passes a request about channels on: before the events of the batches that are pending on the cores `ahead_of`, after all others.
+    pub(crate) fn tell_channels(&self, sender: &Sender<ControlRequest>, ahead_of: CoreSet, envelope: ControlRequest) {
+        match self.services.channels.order.bytes() {
+            0 => self.pass_on(sender, envelope),
+            _ => self.services.channels.order.add(ahead_of, held(envelope), |envelope| self.pass_on(sender, envelope)),
+        }
+    }
+
+    /// Passes on the events of a core's next write that has a slot in the `event_order`.
+    pub(in crate::runtime) fn tell_write(&self, sender: &Sender<ControlRequest>, core: ShardId, events: Option<Vec<Event>>) {
+        let control = events.map(|events| OwnedControl::Channels(ChannelRequest::Events { events }));
+        let events = control.map(|control| held(ControlRequest::internal(core, Ticket::NOBODY, control)));
+        self.services.channels.order.fill(core, events, |envelope| self.pass_on(sender, envelope));
+    }
+
     /// Handles a request about channels at once, or queues it for the thread.
-    pub(crate) fn tell_channels(&self, sender: &Sender<ControlRequest>, envelope: ControlRequest) {
+    fn pass_on(&self, sender: &Sender<ControlRequest>, envelope: ControlRequest) {
         let (queue, client) =
             (&self.services.channels, (envelope.core, envelope.ticket.connection, envelope.ticket.generation));
-        let (Some(broker), OwnedControl::Channels(request)) = (self.free_broker(), &envelope.control) else {
+        let (Some(broker), OwnedControl::Channels(request)) = (self.broker_without_thread(), &envelope.control) else {
             return queue.send(sender, envelope);
         };
         match request {
@@ -122,6 +146,11 @@ impl Shared {
             _ => queue.send(sender, envelope),
         }
     }
+}
+
+fn held(request: ControlRequest) -> Held<ControlRequest> {
+    let bytes = if let OwnedControl::Channels(request) = &request.control { bytes_of(request) } else { 0 };
+    Held { request, bytes }
 }
 
 /// The approximate memory of a queued request.
@@ -146,8 +175,6 @@ const QUEUE_BYTES_MAX: usize = 16 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::Event;
-    use crate::routing::{ShardId, Ticket};
 
     /// Symptom: memory grew without a bound while writes outran the pub/sub thread. Cause: its queue had none. Cure: a full queue
     /// sheds.

@@ -101,9 +101,9 @@ impl Engine {
         }
     }
 
-    /// Whether a transaction may be split among the cores: no job can delay a part, and no client listens to its events.
+    /// Whether a transaction may be split among the cores: no job can delay a part.
     pub(crate) fn takes_parts(&self) -> bool {
-        !(self.has_jobs_apart || self.listeners.wants_events_of_writes())
+        !self.has_jobs_apart
     }
 
     /// Whether the node's memory admits the writes of a short transaction to the database with this id, on all cores.

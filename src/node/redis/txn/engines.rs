@@ -12,6 +12,7 @@ use crate::key::KeyName;
 use crate::routing::ShardId;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::Visit;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::runtime::shared::requests::ChannelRequest;
 use crate::runtime::shared::services::Services;
 use crate::time::Timestamp;
@@ -45,7 +46,10 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
             end_visit(transactions, core, visit);
             continue;
         }
-        asked.push(transactions.cores.start(core, move |Core { context, .. }| {
+        asked.push(transactions.cores.start(core, move |core| {
+            // The events of these batches may lie before the thread's, and those of a later write on its keys must follow both.
+            core.run_batches();
+            let context = &mut core.context;
             let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
             let answers: Vec<_> = subjects.into_iter().map(answer).collect();
             context.tell_news();
@@ -106,7 +110,7 @@ fn end_visit(transactions: &Transactions, core: usize, mut visit: Visit<'_>) {
     if visit.end() {
         wake(transactions, core);
     }
-    changes
-        .into_iter()
-        .for_each(|changes| transactions.tell_channels(ShardId(core as u16), ChannelRequest::Changes { changes }));
+    if let Some(changes) = changes {
+        transactions.tell_channels(ShardId(core as u16), CoreSet::default(), ChannelRequest::Changes { changes });
+    }
 }

@@ -31,6 +31,7 @@ use crate::node::disk::Fsync;
 use crate::resp::errors::STORED_IN_PART_REPLY;
 use crate::routing::ShardId;
 use crate::runtime::core::Core;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::time::Timestamp;
 use crate::types::blocking::Blocking;
 
@@ -133,7 +134,11 @@ pub(super) fn execute(
     if matches!(ran, Ran::Waits(..)) {
         notes.awaited.extend(Blocking::new(transactions.registry, batch.clone()).awaited_keys());
     }
-    transactions.tell_events();
+    let mut overtaken = CoreSet::default();
+    if matches!(precedence, Precedence::Waiter { .. } | Precedence::Undo) {
+        keys.values().for_each(|&core| overtaken.insert(core));
+    }
+    transactions.tell_events_ahead_of(overtaken);
     if give_back(transactions, keys, images, &notes) { ran } else { Ran::Answered(STORED_IN_PART_REPLY.to_vec()) }
 }
 

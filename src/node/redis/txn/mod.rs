@@ -47,6 +47,7 @@ use crate::observe::slow::SlowCall;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::sequencer::GlobalLock;
+use crate::runtime::shared::core_set::CoreSet;
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::shared::waiters::{Client, POLL_PERIOD, Waiters};
 use crate::runtime::shared::watches::Seen;
@@ -337,23 +338,29 @@ impl Transactions {
     /// Sends the events of the last commands to their subscribers. A standalone node does so while the keys are still locked,
     /// because a later command on them could otherwise send its events first.
     fn tell_events(&mut self) {
-        if self.events.is_empty() {
-            return;
-        }
-        let (core, events) = (self.asking.map_or(ShardId(0), |client| client.core), std::mem::take(&mut self.events));
+        self.tell_events_ahead_of(CoreSet::default());
+    }
+
+    /// The same for commands that have overtaken the pending batches of these cores.
+    fn tell_events_ahead_of(&mut self, cores: CoreSet) {
+        let (core, mut events) = (self.asking.map_or(ShardId(0), |client| client.core), std::mem::take(&mut self.events));
         // A monitor must get the client's own line first, which its core sends.
-        if monitor::is_on() {
-            return self.tell(core.0.into(), move |core| core.context.tell_events(events));
+        let lines: Vec<Event> = events.extract_if(.., |event| monitor::is_line(event)).collect();
+        if !lines.is_empty() {
+            self.tell(core.0.into(), move |core| core.context.tell_events(lines));
         }
-        self.tell_channels(core, ChannelRequest::Events { events });
+        if !events.is_empty() {
+            self.tell_channels(core, cores, ChannelRequest::Events { events });
+        }
     }
 
     /// Sends a request to the pub/sub thread on behalf of a core. This thread must not be visiting that core's engine.
-    fn tell_channels(&self, core: ShardId, request: ChannelRequest) {
+    fn tell_channels(&self, core: ShardId, ahead_of: CoreSet, request: ChannelRequest) {
         let channels = self.channels.get_or_init(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
+        let ahead_of = if self.global_lock.get().is_some() { CoreSet::all(self.cores.inboxes.len()) } else { ahead_of };
         if let Some(channels) = channels {
             let request = ControlRequest::internal(core, Ticket::NOBODY, OwnedControl::Channels(request));
-            self.cores.shared.tell_channels(channels, request);
+            self.cores.shared.tell_channels(channels, ahead_of, request);
         }
     }
 

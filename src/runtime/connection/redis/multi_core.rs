@@ -129,12 +129,13 @@ fn attempt(
 fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -> Result<Effect, Obstacle> {
     // The events of this client's earlier commands go first.
     context.tell_changes();
-    let Context { mesh, shard, commands, now, protocol, .. } = context;
+    let Context { mesh, shard, commands, now, protocol, channels, .. } = context;
     let (origin, routes, services) = (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services);
     let (cores, may_execute) = (plan.footprint.cores, !shard.observer.is_on());
     let index_of = |name: &[u8], database: u8| cores.rank(routes.core_of_key(Key::named(name, database)));
     let work = |locks: &mut Locks<'_>| {
-        let mut executor = Executor { counters: &mut shard.counters, commands, options: protocol, now: *now };
+        let mut executor =
+            Executor { counters: &mut shard.counters, commands, options: protocol, shared: &mesh.shared, channels, now: *now };
         for (core, engine) in locks.engines() {
             engine.count_uses(*now);
             if engine.is_frozen() {

@@ -143,6 +143,8 @@ impl Pump {
 
     /// Sends the turn's output so far, so that it stays small.
     pub(super) fn send_early(&mut self) {
+        // The events of a write go before its reply, and so before those of its client's next write.
+        self.core.context.tell_changes();
         self.core.publish_shard();
         self.push_sends();
         // The end of the turn reports a broken driver. Until then the output stays, because entries may point to it.

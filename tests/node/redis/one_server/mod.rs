@@ -18,6 +18,7 @@ use support::wait::until;
 use crate::disk::folder::{ALWAYS, Site, array};
 use crate::disk::snapshots::tool;
 
+mod event_order;
 mod histories;
 mod messages;
 mod msets;
