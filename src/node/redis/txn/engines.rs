@@ -46,10 +46,7 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
             end_visit(transactions, core, visit);
             continue;
         }
-        asked.push(transactions.cores.start(core, move |core| {
-            // The events of these batches may lie before the thread's, and those of a later write on its keys must follow both.
-            core.run_batches();
-            let context = &mut core.context;
+        asked.push(transactions.cores.start(core, move |Core { context, .. }| {
             let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
             let answers: Vec<_> = subjects.into_iter().map(answer).collect();
             context.tell_news();
