@@ -51,6 +51,19 @@ fn a_script_that_is_loaded_or_flushed_at_one_node_is_so_at_all() {
     assert_eq!(clients[0].ask(&format!("EVALSHA {sha} 1 {key}")), "2");
 }
 
+/// Symptom: a restarted node answered `NOSCRIPT` after the client had loaded the script at another. Cause: only new scripts were passed on.
+#[test]
+fn a_script_that_is_loaded_again_reaches_a_restarted_node() {
+    let (mut ring, nodes) = start(2, &["--cores", "1"]);
+    let mut client = Redis::connect(&nodes[0]);
+    let sha = client.call(&["SCRIPT", "LOAD", "return 7"]);
+    ring.kill(1);
+    ring.restart(1);
+    assert_eq!(ring.connect(1).settled(30), "yes");
+    assert_eq!(client.call(&["SCRIPT", "LOAD", "return 7"]), sha);
+    assert_eq!(Redis::connect(&nodes[1]).ask(&format!("EVALSHA {sha} 0")), "7");
+}
+
 #[test]
 fn keys_of_several_nodes_are_refused_where_that_is_disabled() {
     let (ring, nodes) = start(2, &["--cores", "1", "--disable_cross_node"]);

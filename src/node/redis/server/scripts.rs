@@ -1,6 +1,6 @@
 //! `SCRIPT LOAD`, `EXISTS`, `SHOW`, `FLUSH`, `KILL` and `DEBUG`.
 //!
-//! In a ring, `LOAD` of a new script and `FLUSH` are told to the other nodes before the client hears the answer. A node that misses a script
+//! In a ring, `LOAD` and `FLUSH` are told to the other nodes before the client hears the answer. A node that misses a script
 //! answers `NOSCRIPT`, which clients mend by sending the text.
 //!
 //! Lives here: these answers. Not here: the receiving node (`rpc_server`), the table (`call::scripts`), the interpreter (`script`).
@@ -19,11 +19,9 @@ pub(crate) fn answer(keyspace: &Keyspace, query: Script, words: &[&[u8]], answer
         Script::Load => {
             let (text, sha) = (words[0], sha_of(words[0]));
             script::check(scripts, text).map_err(refusal)?;
-            let is_new = scripts.find(&sha).is_none();
             scripts.add(keyspace.registry, text, true).map_err(refusal)?;
-            if is_new {
-                tell_others(keyspace, Request::LoadScript(text));
-            }
+            // Also a known script: the client may have got `NOSCRIPT` from another node, which has restarted.
+            tell_others(keyspace, Request::LoadScript(text));
             answer.bulk(&sha);
         }
         Script::Exists => {
