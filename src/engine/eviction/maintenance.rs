@@ -139,6 +139,7 @@ impl Engine {
         self.walked = Some(now);
         let mut visited = 0;
         while visited < budget.max(1) {
+            self.index.visit_line(line + WALK_AHEAD_LINES, |slot: Slot| self.log.prefetch(slot.location()));
             let there = self.index.visit_line(line, |slot: Slot| {
                 visited += 1;
                 visit(self, slot);
@@ -153,6 +154,8 @@ impl Engine {
     }
 }
 
+/// Lines by which a walk prefetches its items, which lie anywhere in memory: about 20 items.
+const WALK_AHEAD_LINES: usize = 4;
 /// Extents checked in one tick: about 100 ns.
 const SWEEP_EXTENTS: usize = 64;
 /// Lines merged in one tick: about 200 ns each.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::{Keyspace, Look, Tally, losers};
 use crate::command::{Command, Delete, Value, Verb};
+use crate::engine::Prefetch;
 use crate::key::{self, Key, database_of};
 use crate::limits;
 use crate::node::control::{patiently, upstream_writes};
@@ -101,7 +102,12 @@ impl Keyspace {
         let try_once = move |Core { context, .. }: &mut Core| {
             let engine = &mut context.shard.engine;
             let is_done = context.shard.cluster.is_none()
-                && deletes(&names, database).all(|command| engine.delete_unheard(&command, context.now));
+                && names.chunks(limits::BATCH_COMMANDS_MAX).all(|names| {
+                    let (commands, mut prefetch) = (deletes(names, database).collect::<Vec<_>>(), Prefetch::default());
+                    commands.iter().for_each(|command| engine.prefetch_line(&command.key, &mut prefetch));
+                    engine.prefetch_items(&mut prefetch);
+                    commands.iter().all(|command| engine.delete_unheard(command, context.now))
+                });
             (is_done || !engine.waits_for_disk()).then_some(is_done)
         };
         // Many deletes outrun a slow disk. They wait for it as long as a client's would.
