@@ -10,14 +10,14 @@
 //! expire. Every holder locks its keys in the same order, so holders cannot deadlock. A node that dies between two writes leaves
 //! an element in both keys, never in neither, and the client gets an error that says so. Identifiers call a lock a *hold*.
 //!
-//! The steps are `async` only so that the simulator can interleave holders; a node's thread blocks in [`Nodes::ask`].
+//! The steps are `async`, so that a core and the simulator can interleave holders. The transaction thread blocks in [`Nodes::ask`].
 //!
 //! `plan` divides a job by key. `strategies` executes any job, `list_moves` moves and pops, and `script` scripts. `attempt`
 //! tracks the locks of one attempt, and `optimistic` works without locks. `lock_request` encodes the requests, and `replies`
 //! parses the replies.
 //!
 //! Lives here: the choice of a strategy, and retries. Not here: the coordinator's side (`cluster::txn::locks`), the transport of
-//! requests (`node::redis::txn::ring`).
+//! requests (`runtime::core::txn`, `node::redis::txn::ring`).
 //! Two-phase locking (Eswaran et al., CACM 1976) with locks that expire.
 
 use std::collections::HashMap;
@@ -28,8 +28,9 @@ use self::optimistic::Trouble;
 use self::plan::Plan;
 use crate::call::batch::Batch;
 use crate::call::images::Images;
-use crate::call::{Protocol, Registry};
+use crate::call::{OUT_OF_MEMORY, Protocol, Registry};
 use crate::key::KeyName;
+use crate::resp::errors;
 
 mod attempt;
 mod list_moves;
@@ -43,6 +44,7 @@ mod strategies;
 pub use self::lock_request::Request;
 pub(crate) use self::replies::split_array;
 pub use self::script::Session;
+pub(crate) use self::script::{as_whole, together_key};
 pub use self::strategies::without_holds;
 
 /// A holder's interface to the ring.
@@ -81,6 +83,12 @@ impl<'a> Job<'a> {
     /// A job that watches nothing.
     pub fn new(registry: &'a Registry, batch: &'a Batch, transaction: Option<Protocol>) -> Self {
         Self { registry, batch, transaction, watched: &[], copied: &[], mistake: None }
+    }
+
+    /// Whether whole values travel to the holder, even if no coordinator rejects a group.
+    pub(crate) fn copies_values(&self) -> bool {
+        let plan = Plan::of(self);
+        plan.parts.values().any(|part| part.is_copied) && !plan.has_one_routing_hash() && Shape::of(self).is_none()
     }
 
     fn has(&self, mistake: Mistake) -> bool {
@@ -122,6 +130,20 @@ impl From<Trouble> for Failure {
     }
 }
 
+impl Failure {
+    /// The error reply for a command that was not executed, or only in part.
+    pub(crate) fn into_reply(self) -> Vec<u8> {
+        match self {
+            Self::Trouble(Trouble::Changed) => errors::CONTENDED_REPLY.to_vec(),
+            Self::Trouble(Trouble::Half) => errors::OVERTAKEN_REPLY.to_vec(),
+            Self::Trouble(Trouble::Unknown) => errors::KEYS_INTERRUPTED_REPLY.to_vec(),
+            Self::Trouble(Trouble::Full) => format!("-{OUT_OF_MEMORY}\r\n").into_bytes(),
+            Self::Trouble(Trouble::Away) => errors::KEYS_UNREACHABLE_REPLY.to_vec(),
+            Self::Refused(line) => line,
+        }
+    }
+}
+
 /// Nothing was done, and another attempt may succeed.
 const AGAIN: Failure = Failure::Trouble(Trouble::Changed);
 
@@ -157,7 +179,7 @@ pub async fn execute(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, Fa
 ///
 /// # Errors
 /// The errors of [`execute`].
-pub(crate) async fn as_group(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Option<Outcome>, Failure> {
+async fn as_group(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Option<Outcome>, Failure> {
     let plan = Plan::of(&job);
     if !plan.has_one_routing_hash() {
         return Ok(None);

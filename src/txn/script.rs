@@ -26,9 +26,10 @@ use super::strategies::{self, is_not_copied};
 use super::{AGAIN, Failure, Job, Nodes, Outcome, attempt, plan};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Image, Images};
+use crate::call::scripts::Reach;
 use crate::call::{Protocol, Registry};
 use crate::command::Call;
-use crate::key::KeyName;
+use crate::key::{KeyName, TOGETHER};
 use crate::resp::errors::LOST_REPLY;
 use crate::txn::optimistic::{Question, Several, Trouble};
 
@@ -99,6 +100,12 @@ impl<'a, N: Nodes> Session<'a, N> {
         };
         self.has_written |= writes;
         answers
+    }
+
+    /// As `as_open_group`. Returns the job's whole reply.
+    pub(crate) async fn reply_of_open_group(&mut self, key: &KeyName, job: Job<'_>) -> Result<Option<Vec<u8>>, Failure> {
+        let head = |count: usize| job.transaction.map_or_else(Vec::new, |_| format!("*{count}\r\n").into_bytes());
+        Ok(self.as_open_group(key, job.batch).await?.map(|answers| [head(answers.len()), answers.concat()].concat()))
     }
 
     /// Executes one command, and returns its reply. Returns `None` if the command has no keys.
@@ -265,6 +272,28 @@ impl<N: Nodes> Nodes for Session<'_, N> {
     fn elapsed_ms(&self) -> u64 {
         self.nodes.elapsed_ms()
     }
+}
+
+/// Sends a job with scripts to the one coordinator of all keys that they can reach. Returns the reply, or `None` if there is no such
+/// coordinator, or it cannot execute the job now.
+pub(crate) async fn as_whole(nodes: &mut impl Nodes, job: Job<'_>, reach: Reach) -> Result<Option<Vec<u8>>, Failure> {
+    match (reach, together_key(job)) {
+        (Reach::Closed, _) => {
+            Ok(super::as_group(nodes, job).await?.map(|(Outcome::Answered(answer) | Outcome::Waits(_, answer))| answer))
+        }
+        (Reach::Open, Some(key)) if job.watched.is_empty() => {
+            Session::new(nodes, job.registry).reply_of_open_group(&key, job).await
+        }
+        _ => Ok(None),
+    }
+}
+
+/// A key that routes a job to its coordinator, if all its commands use one `together` database.
+pub(crate) fn together_key(job: Job<'_>) -> Option<KeyName> {
+    let mut databases = batch::calls(&job.batch.bytes).map(|(call, _)| call.database);
+    let database = databases.next().filter(|&first| first >= TOGETHER && databases.all(|other| other == first))?;
+    let named = plan::flows(job.registry, &job.batch.bytes).into_keys().find(|key| key.database == database);
+    Some(named.unwrap_or_else(|| KeyName { database, name: b"-"[..].into() }))
 }
 
 /// The reply to the only command of a request, or the error that replaced it.

@@ -152,6 +152,19 @@ impl Scripts {
         })
     }
 
+    /// As `with_text`, for all scripts among these commands.
+    pub(crate) fn with_texts(&self, registry: &Registry, batch: &super::batch::Batch) -> super::batch::Batch {
+        let mut spelled = super::batch::Batch::default();
+        for (call, words) in super::batch::calls(&batch.bytes) {
+            let script = registry.spec(call.number).filter(|spec| is_script(spec));
+            match script.and_then(|_| self.with_text(registry, call, words)) {
+                Some((call, words)) => spelled.push(call, &words),
+                None => spelled.push(call, words),
+            }
+        }
+        spelled
+    }
+
     /// Shows a script to `look`, which must not ask for another. A text is known from now on.
     ///
     /// # Errors

@@ -540,11 +540,15 @@ pub(super) fn await_control(
     context: &mut Context,
 ) -> Outcome {
     let ticket = client.next_ticket(requester);
-    (client.key_wait, client.has_given_way) = (blocking::KeyWait::of(&control, ticket), false);
+    (client.key_wait, client.has_given_way) = (blocking::KeyWait::of(&control, ticket, context), false);
     client.await_thread(&framing.head, control.scope(), context);
     client.timed_command = redis::timed_command(&control, &framing.head, context.protocol.registry);
     client.timed_command.into_iter().for_each(|number| context.commands.pass_on(number.into()));
-    context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
+    let request = ControlRequest { core: context.shard.id, ticket, control, framing: framing.head };
+    match request.control {
+        OwnedControl::Together(_) if context.shard.cluster.is_some() => context.mesh.ring_jobs.push(request),
+        _ => context.ask(request),
+    }
     Outcome::Done
 }
 

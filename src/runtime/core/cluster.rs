@@ -67,6 +67,8 @@ pub struct Bridge {
     /// Requests of the control plane that wait for their reply.
     waiters: Vec<(u64, Sender<Vec<u8>>)>,
     waiter: u64,
+    /// One of them has ended since the core's own jobs last looked.
+    pub(super) has_replies: bool,
     /// This core counts in `Services::field_expiry_refusals`.
     refuses_field_expiry: bool,
     /// The counts of contests in `Services` that include this core.
@@ -95,6 +97,7 @@ impl Bridge {
             outputs: Outputs::default(),
             waiters: Vec::new(),
             waiter: 0,
+            has_replies: false,
             refuses_field_expiry: false,
             contested: Contested::default(),
         }
@@ -119,6 +122,7 @@ impl Bridge {
             if progress == Progress::Done {
                 let _ = sender.send(std::mem::take(bytes));
             }
+            self.has_replies |= progress != Progress::More;
             progress == Progress::More
         });
     }
@@ -137,6 +141,14 @@ impl Core {
     pub fn attend_nodes(&mut self) {
         // A waiting request is executed only if this process has not stalled since the last message from its sender.
         self.context.read_at();
+        self.advance_jobs();
+        self.exchange();
+        if self.advance_jobs() {
+            self.exchange();
+        }
+    }
+
+    fn exchange(&mut self) {
         let mut outputs = std::mem::take(&mut self.bridge.outputs);
         let Some(mut turn) = self.context.turn() else { return };
         for id in mset_sender::open_connections(&turn) {
@@ -217,7 +229,7 @@ impl Core {
     /// Whether a link must be opened or closed, or the cluster has output.
     pub fn has_news_for_nodes(&self) -> bool {
         let Some(cluster) = &self.context.shard.cluster else { return false };
-        !self.bridge.dial.is_empty() || !self.bridge.hang_up.is_empty() || cluster.has_output()
+        !self.bridge.dial.is_empty() || !self.bridge.hang_up.is_empty() || cluster.has_output() || self.has_news_for_jobs()
     }
 
     /// Tells the transaction thread the facts about other nodes that commands depend on. It runs them on copies, apart from any engine.
@@ -238,6 +250,7 @@ impl Core {
     pub fn has_deadlines(&self) -> bool {
         self.has_unsent_replies()
             || !self.bridge.collecting.is_empty()
+            || !self.jobs.is_empty()
             || self.context.shard.engine.has_load_deadlines()
             // A parked core has a turn only once a second.
             || self.context.shard.engine.has_fields_due(self.context.now.plus_ms(1000))
@@ -365,6 +378,7 @@ impl Core {
             Origin::Control(number) => {
                 if let Some(index) = self.bridge.waiters.iter().position(|(waiter, _)| *waiter == number) {
                     let (_, sender) = self.bridge.waiters.swap_remove(index);
+                    self.bridge.has_replies = true;
                     let (bytes, carried) = answer.into_parts();
                     match carried.as_ref().and_then(|buffer| buffer.deferred()?.take_deferred()) {
                         Some(deferred) => self.bridge.collecting.push((deferred, Vec::new(), sender)),
@@ -385,7 +399,9 @@ impl Core {
 
     /// Whether requests that involve other nodes are in flight.
     pub fn needs_nodes(&self) -> bool {
-        self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.operations() > 0) || !self.bridge.relaying.is_empty()
+        self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.operations() > 0)
+            || !self.bridge.relaying.is_empty()
+            || !self.jobs.is_empty()
     }
 
     /// Sends a peer the reply to its request about the ring's members.

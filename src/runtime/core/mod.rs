@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `cross_core`, `parked` | execute the requests of other cores, and set aside those that must wait |
 //! | `cluster` | connects the `cluster` state machine to the links |
+//! | `txn` | drives its clients' transactions and commands on several keys in a ring |
 //! | `disk` | runs the I/O of the log and of snapshots |
 //! | `flash` | runs the I/O of the flash tier, and answers the reads that have waited for it |
 //! | `upstream_loads`, `upstream_writes` | exchange loads and writes with the threads of upstreams |
@@ -33,6 +34,7 @@ mod late_replies;
 pub(super) mod ordered;
 mod parked;
 pub(crate) mod stats;
+pub(crate) mod txn;
 pub(super) mod upstream_loads;
 pub(crate) mod upstream_writes;
 mod users;
@@ -52,6 +54,7 @@ use self::flash::FlashIo;
 use self::late_replies::Unsent;
 use self::parked::Parked;
 use self::stats::Publisher;
+use self::txn::Jobs;
 use self::upstream_loads::Loading;
 use self::upstream_writes::Saving;
 use super::connection::peer::{Peer, PeerSetup};
@@ -159,6 +162,7 @@ pub struct Core {
     pub(super) loading: Option<Box<Loading>>,
     /// `None` without a flash tier.
     pub(super) flash: Option<Box<FlashIo>>,
+    jobs: Jobs,
     unsent: Unsent,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
@@ -256,6 +260,7 @@ impl Core {
             lane: None,
             loading,
             flash,
+            jobs: Jobs::default(),
             unsent: Unsent::default(),
             publisher,
             bridge: Bridge::new(deps.resolver),
@@ -467,16 +472,7 @@ impl Core {
             let Some(message) = may_take.then(|| self.inbox.try_recv().ok()).flatten() else { break };
             any = true;
             match message {
-                ToCore::Answer { ticket, bytes, close } => {
-                    if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
-                        && connection.generation == ticket.generation
-                    {
-                        connection.time_control(&mut self.context);
-                        let reply = connection.end_control(bytes, close);
-                        self.hold_for_control(ticket.connection);
-                        self.place(ticket, reply);
-                    }
-                }
+                ToCore::Answer { ticket, bytes, close } => self.answer_control(ticket, bytes, close),
                 ToCore::Reply { ticket, bytes } => {
                     self.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
                 }
@@ -504,6 +500,18 @@ impl Core {
             }
         }
         any
+    }
+
+    /// Answers a request that has stopped its connection.
+    fn answer_control(&mut self, ticket: Ticket, bytes: Vec<u8>, close: bool) {
+        if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
+            && connection.generation == ticket.generation
+        {
+            connection.time_control(&mut self.context);
+            let reply = connection.end_control(bytes, close);
+            self.hold_for_control(ticket.connection);
+            self.place(ticket, reply);
+        }
     }
 
     /// Delivers the messages of channels, as far as this turn's budget lasts. Returns whether it has taken new ones.

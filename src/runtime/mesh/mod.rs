@@ -60,6 +60,8 @@ pub struct Mesh {
     pub shared: Arc<Shared>,
     /// This turn's requests for the ordered thread.
     pub(super) ordered: ordered::Requests,
+    /// This turn's transactions and commands on several keys of a ring, for `core::txn`.
+    pub(super) ring_jobs: Vec<super::shared::requests::ControlRequest>,
     /// The ways to other cores' items beside the queues.
     pub(crate) access: Access,
     /// The way of requests that need one order on all cores.
@@ -117,6 +119,7 @@ impl Mesh {
                 peers: peers.into(),
                 shared: shared.clone(),
                 ordered: Default::default(),
+                ring_jobs: Vec::new(),
                 access,
                 sequencer: Endpoint::new(id, sequencer.clone()),
                 held_bytes: 0,

@@ -15,12 +15,14 @@
 //! | `event_order` | the events that wait for earlier writes on other cores |
 //! | `waiters`, `waiter_keys`, `hash_filter` | the blocked clients; the other keys that a write reaches through them; a test for both without a lock |
 //! | `watches` | the keys that connections watch |
+//! | `copies` | commands on copies of their keys |
 //! | `sequencer_faults` | injected faults, for tests |
 //!
 //! Lives here: [`Shared`], and the sleep state of each core. Not here: the queues between cores (`mesh`).
 
 pub(crate) mod backend;
 pub(crate) mod broker;
+pub(crate) mod copies;
 pub(crate) mod core_set;
 pub(super) mod disk_watermarks;
 mod event_order;

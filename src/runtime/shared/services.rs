@@ -176,6 +176,8 @@ pub struct Services {
     pub(crate) ordered: std::sync::OnceLock<crate::runtime::ordered::Ordered>,
     /// Orders the requests of Redis clients across the cores.
     pub(crate) sequencer: std::sync::OnceLock<Arc<crate::runtime::sequencer::Sequencer>>,
+    /// Set when the transaction thread starts.
+    pub(crate) cross_node: std::sync::OnceLock<Arc<super::copies::CrossNode>>,
     /// The engines that can be borrowed while their cores are in the kernel.
     pub(crate) offers: std::sync::OnceLock<crate::runtime::mesh::Offers>,
     /// The invalidation counters of near caches. Created on first use.
@@ -268,6 +270,7 @@ impl Services {
             upstreams: Upstreams::default(),
             ordered: Default::default(),
             sequencer: Default::default(),
+            cross_node: Default::default(),
             offers: Default::default(),
             forgets: Arc::default(),
             script_start_ms: AtomicU64::new(0),

@@ -53,6 +53,8 @@ pub(crate) struct Waiters {
     pub deserted: HashMap<u64, KeyName, ahash::RandomState>,
     /// Commands that put back the elements of clients that have gone, for the thread.
     pub undone: Vec<Batch>,
+    /// The clients whose first attempt a core of a ring has made, for the thread to insert.
+    pub newcomers: Vec<Waiter>,
     /// The end of the thread's sleep.
     thread_wakes_at: Option<Instant>,
 }

@@ -4,6 +4,7 @@
 
 mod clocks;
 mod operations;
+mod overlap;
 mod pops;
 mod removal;
 mod secrets;

@@ -59,6 +59,11 @@ impl Engine {
         self.listeners.awaits_any()
     }
 
+    /// Whether a client waits for the key with this whole hash.
+    pub(crate) fn awaits(&self, hash: u64) -> bool {
+        self.listeners.awaits(hash)
+    }
+
     /// Hashes of the awaited keys that a command names.
     pub(crate) fn awaited_among(&self, command: &Command<'_>) -> Vec<u64> {
         let mut hashes = Vec::new();

@@ -150,7 +150,7 @@ fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client
         idle_s: seconds(connection.last_command()),
         input_bytes: connection.input_bytes(),
         is_waiting: connection.waits_for_control(),
-        key_waiter: connection.key_waiter(),
+        key_waiter: crate::runtime::connection::redis::blocking::queued_command(connection),
         addresses: OnceCell::new(),
     })
 }

@@ -36,7 +36,7 @@ use crate::call::batch::{self, Batch, Runner, reach};
 use crate::call::images::Images;
 use crate::call::upstream::{NOT_LOADED, each_needed};
 use crate::call::words::with_words;
-use crate::call::{Answer, Done, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry, monitor};
+use crate::call::{Answer, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry, monitor};
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
 use crate::node::disk::Persistence;
@@ -47,11 +47,13 @@ use crate::observe::slow::SlowCall;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::sequencer::GlobalLock;
+use crate::runtime::shared::copies;
 use crate::runtime::shared::core_set::CoreSet;
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::shared::waiters::{Client, POLL_PERIOD, Waiters};
 use crate::runtime::shared::watches::Seen;
 use crate::time::Timestamp;
+use crate::txn::Outcome as Ran;
 
 mod blocking;
 mod cold_keys;
@@ -90,6 +92,7 @@ pub(in crate::node) fn start_with(
     persistence: Persistence,
 ) -> Result<Arc<CrossNode>, StartError> {
     let cross_node = Arc::new(CrossNode { is_disabled: options.cross_node_disabled, ..CrossNode::default() });
+    _ = cores.shared.services.cross_node.set(cross_node.clone());
     let random = Random(ahash::RandomState::new().hash_one(0));
     let mut transactions = Transactions {
         cores,
@@ -171,13 +174,6 @@ enum Precedence {
     Admitted,
     /// A command that puts back undelivered elements: it runs before the waiters, and even on a full node.
     Undo,
-}
-
-/// The result of a request.
-enum Ran {
-    Answered(Vec<u8>),
-    /// The command blocks and has changed nothing: its timeout in milliseconds, and its reply at the timeout.
-    Waits(Option<u64>, Vec<u8>),
 }
 
 impl Transactions {
@@ -437,16 +433,7 @@ impl Transactions {
 
     /// Sets the context that every command needs on the copies of one database. `place` is the database's id.
     fn prepare(&self, images: &mut Images, place: u8, now: Timestamp) {
-        let services = &self.cores.shared.services;
-        (images.database, images.now_ms) = (self.cores.shared.databases.number_of(place), now.unix_ms);
-        images.subscribers.get_or_insert_with(|| services.scripts.subscribers.clone());
-        images.lookups.get_or_insert_with(|| services.lookups.clone());
-        images.answer_bytes_max = Some(self.answer_bytes_max);
-        images.skips_events = !services.wants_events.load(Relaxed);
-        images.tells_new_keys = services.wants_new_keys.load(Relaxed);
-        images.refuses_field_expiry = services.field_expiry_refusals.load(Relaxed) > 0;
-        let is_kept = self.cores.shared.databases.is_kept(place);
-        images.may_conflict = if is_kept { &services.kept_contests } else { &services.cached_contests }.load(Relaxed) > 0;
+        self.cores.shared.prepare_copies(images, place, now, self.answer_bytes_max);
     }
 
     /// Runs commands on copies of their keys.
@@ -461,42 +448,18 @@ impl Transactions {
             return Ran::Answered(refusal);
         }
         let now = self.cores.shared.clock.now();
-        // A command without keys, such as `PUBLISH`, has no entry for its database yet.
-        batch::calls(&batch.bytes).for_each(|(call, _)| _ = images.entry(call.database).or_default());
-        for (place, images) in images.iter_mut() {
-            (images.jobs, images.saves_deletes) = (Some(self.cores.shared.services.jobs.clone()), self.saves_deletes());
-            self.prepare(images, *place, now);
-        }
-        let (mut answer, is_watch_broken) = (Vec::new(), transaction.is_some() && watches::is_broken(self, images, watched));
-        let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };
-        let calls = batch::calls(&batch.bytes);
-        if let Some(protocol) = transaction {
-            if is_watch_broken {
-                Answer::new(&mut answer, protocol).null_array();
-                return Ran::Answered(answer);
-            }
-            Answer::new(&mut answer, protocol).array(calls.clone().count());
-            let databases = self.cores.shared.databases;
-            for (call, words) in calls {
-                match Queued::of(self.registry, databases, call, words) {
-                    Some(queued) => answer.extend(queued.run(images, databases, &mut runner)),
-                    None => runner.run_among(call, words, images.entry(call.database).or_default(), &mut answer),
-                }
-            }
+        self.cores.shared.prepare_request(images, batch, now, self.answer_bytes_max);
+        images.values_mut().for_each(|images| images.saves_deletes = self.saves_deletes());
+        if let Some(protocol) = transaction.filter(|_| watches::is_broken(self, images, watched)) {
+            let mut answer = Vec::new();
+            Answer::new(&mut answer, protocol).null_array();
             return Ran::Answered(answer);
         }
-        let Some((call, words)) = { calls }.next() else { return Ran::Answered(answer) };
-        match runner.run(call, words, images.entry(call.database).or_default(), &mut answer) {
-            Ok(Done::Answered) => Ran::Answered(answer),
-            Ok(Done::Wait { patience_ms, null_array }) => {
-                batch::put_timeout(call, null_array, &mut answer);
-                Ran::Waits(patience_ms, answer)
-            }
-            Err(fault) => {
-                runner.refuse(call, &fault, &mut answer);
-                Ran::Answered(answer)
-            }
-        }
+        let (registry, databases) = (self.registry, self.cores.shared.databases);
+        let mut runner = Runner { registry, now, random: &mut self.random, events: Some(&mut self.events) };
+        copies::run(&mut runner, images, batch, transaction, |call, words, images, runner| {
+            Queued::of(registry, databases, call, words).map(|queued| queued.run(images, databases, runner))
+        })
     }
 }
 

@@ -1,4 +1,5 @@
-//! Executes multi-key commands in a ring: sends the requests of `crate::txn` to the coordinators of their keys.
+//! Executes the multi-key commands that the cores of a ring leave to this thread (`runtime::core::txn`): sends the requests of
+//! `crate::txn` to the coordinators of their keys.
 //!
 //! ```text
 //!   thread --request--> the core for the key's hash --> the key's coordinator, on any node --reply--> thread
@@ -9,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -17,39 +18,21 @@ use crossbeam_channel::{Receiver, bounded};
 
 use super::blocking::is_there;
 use super::cross_database::Queued;
-use super::{Ran, Transactions, out_of_memory};
+use super::{Ran, Transactions};
 use crate::call::batch::Batch;
 use crate::call::images::Images;
 use crate::call::{Event, Protocol, Registry};
-use crate::cluster::view::View;
 use crate::command::{Call, Command, Value, Verb};
 use crate::key::{Key, KeyName};
 use crate::node::control::{Cores, patiently, upstream_writes};
 use crate::protocol::{Head, resp};
-use crate::resp::errors;
 use crate::runtime::core::Core;
+use crate::runtime::core::txn::CLIENT_GONE;
+pub use crate::runtime::shared::copies::{CrossNode, have_one_owner};
 use crate::runtime::shared::waiters::Client;
 use crate::txn::optimistic::{Question, Several, Trouble};
 use crate::txn::{self, Failure, Job, Nodes, Outcome, Request};
 use crate::types::blocking::is_pop;
-
-/// The setting and the counters for commands whose keys several nodes own.
-#[derive(Debug, Default)]
-pub struct CrossNode {
-    /// Whether such commands are rejected.
-    pub is_disabled: bool,
-    /// The number of such commands that were executed.
-    pub executed: AtomicU64,
-    /// The number of commands that were executed only in part, because a node failed or another client wrote in the middle.
-    pub in_part: AtomicU64,
-}
-
-/// Whether one node is the first owner of all these keys.
-pub fn have_one_owner<'a>(view: &View, keys: impl IntoIterator<Item = &'a KeyName>) -> bool {
-    let mut owners = keys.into_iter().map(|key| view.ring.owners_of(view.ring.bucket(key.routing_hash())).first().copied());
-    let first = owners.next();
-    owners.all(|owner| Some(owner) == first)
-}
 
 /// Whether these keys have several first owners.
 pub(super) fn is_cross_node<'a>(transactions: &Transactions, keys: impl IntoIterator<Item = &'a KeyName>) -> bool {
@@ -143,11 +126,7 @@ impl<'t, 'e> Holder<'t, 'e> {
     /// Discards the events of a failed job, and returns the client's reply.
     pub fn fail(&mut self, failure: Failure) -> Vec<u8> {
         self.transactions.events.truncate(self.events_count);
-        self.transactions.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
-        match failure {
-            Failure::Trouble(trouble) => line_of(trouble),
-            Failure::Refused(line) => line,
-        }
+        self.transactions.cross_node.fail(failure)
     }
 
     /// Takes the job's events so far, so that a further attempt does not discard them.
@@ -173,10 +152,7 @@ impl Nodes for Holder<'_, '_> {
     fn run(&mut self, images: &mut HashMap<u8, Images>, batch: &Batch, transaction: Option<Protocol>) -> Outcome {
         images.get_mut(&0).into_iter().for_each(|images| upstream_writes::note_accepts(&self.transactions.cores, images));
         self.edit.iter_mut().for_each(|edit| edit(images));
-        match self.transactions.run_on(images, batch, &[], transaction) {
-            Ran::Answered(bytes) => Outcome::Answered(bytes),
-            Ran::Waits(patience_ms, nothing) => Outcome::Waits(patience_ms, nothing),
-        }
+        self.transactions.run_on(images, batch, &[], transaction)
     }
 
     fn begin_attempt(&mut self) -> u64 {
@@ -194,17 +170,6 @@ pub(super) fn complete<T>(steps: impl Future<Output = T>) -> T {
     match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("a holder's requests block its thread"),
-    }
-}
-
-/// The error reply for a command that was not executed, or only in part.
-fn line_of(trouble: Trouble) -> Vec<u8> {
-    match trouble {
-        Trouble::Changed => errors::CONTENDED_REPLY.to_vec(),
-        Trouble::Half => errors::OVERTAKEN_REPLY.to_vec(),
-        Trouble::Unknown => errors::KEYS_INTERRUPTED_REPLY.to_vec(),
-        Trouble::Full => out_of_memory(),
-        Trouble::Away => errors::KEYS_UNREACHABLE_REPLY.to_vec(),
     }
 }
 
@@ -272,7 +237,5 @@ fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }:
     receiver
 }
 
-/// The reply to a pop that was not sent. No client gets it.
-const CLIENT_GONE: &[u8] = b"-ERR the client has disconnected\r\n";
 /// Maximum number of requests of one job in flight. They do not count against the window of a link.
 const UNDER_WAY_MAX: usize = 256;

@@ -41,14 +41,17 @@ pub(in crate::runtime) struct KeyWait {
     pub number: u16,
     /// The first attempt found nothing, and the client is registered as a waiter.
     pub is_parked: bool,
+    /// A core of a ring makes the first attempt. The client has no place among the waiters before it is parked.
+    pub is_core_job: bool,
     pub ticket: Ticket,
 }
 
 impl KeyWait {
     /// Returns the wait that this request begins, if it is a blocking command.
-    pub fn of(control: &OwnedControl, ticket: Ticket) -> Option<Self> {
+    pub fn of(control: &OwnedControl, ticket: Ticket, context: &Context) -> Option<Self> {
         let OwnedControl::Together(OwnedTogether::Call { batch, may_wait: true }) = control else { return None };
-        batch::calls(&batch.bytes).next().map(|(call, _)| Self { number: call.number, is_parked: false, ticket })
+        let (call, _) = batch::calls(&batch.bytes).next()?;
+        Some(Self { number: call.number, is_parked: false, is_core_job: context.shard.cluster.is_some(), ticket })
     }
 }
 
@@ -65,7 +68,7 @@ pub(super) fn note_parked(
     framing: &Framing<'_>,
     context: &mut Context,
 ) {
-    let wait = KeyWait { number: call.number, is_parked: true, ticket: client.next_ticket(requester) };
+    let wait = KeyWait { number: call.number, is_parked: true, is_core_job: false, ticket: client.next_ticket(requester) };
     (client.key_wait, client.has_given_way, client.timed_command) = (Some(wait), false, None);
     client.await_thread(&framing.head, Scope::Named, context);
     context.commands.count(call.number.into(), false);
@@ -116,6 +119,20 @@ pub(in crate::runtime) fn waiter(connection: &mut Connection, ticket: Ticket) ->
         return Waiter::Gone;
     }
     client.key_wait.as_mut().map_or(Waiter::Absent, Waiter::Waiting)
+}
+
+/// Notes that the transaction thread makes the first attempt at a client's blocking command, if it has one.
+pub(in crate::runtime) fn note_left_to_thread(connection: &mut Connection) {
+    if let Some(wait) = connection.client_mut().and_then(|client| client.key_wait.as_mut()) {
+        wait.is_core_job = false;
+    }
+}
+
+/// The number of a client's blocking command, once later clients queue behind it.
+pub(crate) fn queued_command(connection: &Connection) -> Option<u16> {
+    connection.key_waiter().filter(|_| {
+        connection.client().and_then(|client| client.key_wait).is_some_and(|wait| wait.is_parked || !wait.is_core_job)
+    })
 }
 
 /// Closes the connection of a waiting client that has gone.

@@ -4,7 +4,7 @@
 //!   standalone:  nothing to wait for, and the key's items are within reach --> executed at once
 //!                else, and all later requests --> staged --> the sequencer, when the earlier ones are answered
 //!                MSET, MGET, DEL and their relatives --> staged whole, however their bytes arrive; but see `mget`
-//!   ring:        a command that hands work to other clients waits for the replies to earlier writes;
+//!   ring:        a command that hands work to other clients waits for the replies to earlier writes of another kind;
 //!                the pairs of an MSET get a rank (`cluster::txn::mset_sender`)
 //! ```
 //!
@@ -54,12 +54,20 @@ pub(in crate::runtime::connection) enum Earlier {
     #[default]
     Reads,
     /// Writes of one key, identified by the hash of the whole key.
-    Key(u64),
-    Writes,
+    Key(u64, Run),
+    Writes(Run),
     /// The first keys of the current command.
-    Parts,
+    Parts(Run),
     /// Requests that were staged before the node joined a ring.
     Staged,
+}
+
+/// The common kind of some writes. Those of one kind need not wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime::connection) enum Run {
+    Deletes,
+    Pushes,
+    Mixed,
 }
 
 impl Staging {
@@ -389,34 +397,42 @@ pub(in crate::runtime::connection) fn waits_in_ring(
     if is_read && client.earlier != Earlier::Staged {
         return false;
     }
-    let own = if is_wide(&command.verb) { Earlier::Writes } else { Earlier::Key(command.key.whole_hash()) };
+    let (key, handing_on) = ((!is_wide(&command.verb)).then(|| command.key.whole_hash()), handing_on(&command.verb, context));
+    let own = handing_on.unwrap_or(Run::Mixed);
+    let (is_same_key, run) = match client.earlier {
+        Earlier::Reads | Earlier::Staged => (true, own),
+        Earlier::Key(earlier, run) => (key == Some(earlier), run),
+        Earlier::Writes(run) | Earlier::Parts(run) => (false, run),
+    };
+    let run = if run == own { own } else { Run::Mixed };
     let must_wait = match client.earlier {
         Earlier::Staged => true,
-        Earlier::Reads | Earlier::Parts => false,
-        Earlier::Key(_) if client.earlier == own => false,
-        Earlier::Key(_) | Earlier::Writes => hands_work_on(&command.verb, context),
+        Earlier::Parts(_) => false,
+        _ => !is_same_key && handing_on.is_some() && run == Run::Mixed,
     };
-    match client.earlier {
+    match key.filter(|_| is_same_key) {
         _ if must_wait => client.replies.bar(),
-        _ if head.has_more() => client.earlier = Earlier::Parts,
-        earlier => client.earlier = if earlier == Earlier::Reads || earlier == own { own } else { Earlier::Writes },
+        _ if head.has_more() => client.earlier = Earlier::Parts(run),
+        key => client.earlier = key.map_or(Earlier::Writes(run), |key| Earlier::Key(key, run)),
     }
     must_wait
 }
 
-/// Whether other clients may take a write as a sign that the earlier ones are done: a job in a queue, or the release of a lock.
-fn hands_work_on(verb: &Verb, context: &Context) -> bool {
+/// The kind of a write that other clients may take as a sign that the earlier ones are done: a job in a queue, or the release of a lock.
+fn handing_on(verb: &Verb, context: &Context) -> Option<Run> {
     match verb {
-        Verb::Call(call) => {
-            let spec = context.protocol.registry.spec(call.number);
-            call.number == Call::EXEC || spec.is_some_and(|spec| is_script(spec) || HANDING_ON.contains(&spec.name))
-        }
-        verb => matches!(verb, Verb::Delete(_)),
+        Verb::Delete(_) => Some(Run::Deletes),
+        Verb::Call(call) if call.number == Call::EXEC => Some(Run::Mixed),
+        Verb::Call(call) => context.protocol.registry.spec(call.number).and_then(|spec| match spec.name {
+            "del" | "delex" | "delifeq" | "getdel" | "unlink" => Some(Run::Deletes),
+            "lpush" | "lpushx" | "rpush" | "rpushx" | "xadd" => Some(Run::Pushes),
+            "lmove" | "rpoplpush" => Some(Run::Mixed),
+            _ => is_script(spec).then_some(Run::Mixed),
+        }),
+        _ => None,
     }
 }
 
-const HANDING_ON: [&str; 12] =
-    ["del", "delex", "delifeq", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
 /// The limit on the expected reply length of an `MGET` that is submitted as one.
 pub(super) const ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// The staged keys of one `MGET` leave room for those of another below `limits::HELD_BYTES_SOFT`.

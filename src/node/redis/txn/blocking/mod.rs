@@ -98,8 +98,10 @@ pub(super) fn follow_cores(transactions: &mut Transactions) {
         transactions.active_keys.add(&waiters.keys());
     }
     let (deserted, undone) = (std::mem::take(&mut waiters.deserted), std::mem::take(&mut waiters.undone));
+    let newcomers = std::mem::take(&mut waiters.newcomers);
     drop(waiters);
     stop_awaiting(transactions, &deserted.into_values().collect::<Vec<_>>());
+    newcomers.into_iter().for_each(|waiter| park(transactions, waiter));
     for command in undone {
         transactions.asking = None;
         put_back(transactions, command);
@@ -135,15 +137,19 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
             }
             deliver(transactions, client, &command, answer);
         }
-        Ran::Waits(patience_ms, nothing) => {
-            let keys = insert(transactions, Waiter::new(client, command, patience_ms, nothing));
-            // On a standalone node, the cores began to await the keys when they took them back.
-            if transactions.is_ring() {
-                start_awaiting(transactions, &keys);
-            }
-            transactions.tell(client.core.0.into(), move |core| blocking::park(core, client.ticket));
-        }
+        Ran::Waits(patience_ms, nothing) => park(transactions, Waiter::new(client, command, patience_ms, nothing)),
     }
+}
+
+/// Begins the wait of a client whose first attempt has found nothing.
+fn park(transactions: &mut Transactions, waiter: Waiter) {
+    let client = waiter.client;
+    let keys = insert(transactions, waiter);
+    // On a standalone node, the cores began to await the keys when they took them back.
+    if transactions.is_ring() {
+        start_awaiting(transactions, &keys);
+    }
+    transactions.tell(client.core.0.into(), move |core| blocking::park(core, client.ticket));
 }
 
 /// Serves the waiters of keys that have arrived on a core, and unlocks the keys there.

@@ -15,14 +15,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::super::Transactions;
 use super::super::ring::{self, Holder, complete};
 use super::{Allowance, Copies, Source, Stage, aborted};
-use crate::call::batch::{self, Batch, NOT_SHARED};
-use crate::call::scripts::{Reach, is_script};
+use crate::call::batch::{Batch, NOT_SHARED};
+use crate::call::scripts::Reach;
 use crate::call::{Event, Fault, Protocol, Random};
 use crate::command::Call;
-use crate::key::{KeyName, TOGETHER};
+use crate::key::KeyName;
 use crate::runtime::core::Core;
 use crate::txn::optimistic::Trouble;
-use crate::txn::{self, Failure, Job, Nodes as _, Outcome, Session};
+use crate::txn::{self, Failure, Job, Nodes as _, Session};
 
 /// The keys that a script has locked.
 struct Held<'s, 'h, 't, 'e> {
@@ -46,45 +46,13 @@ pub fn execute(
     if transactions.cross_node.is_disabled && ring::is_cross_node(transactions, keys.keys()) {
         return ring::REFUSED.to_vec();
     }
-    let (registry, batch) = (transactions.registry, with_texts(transactions, batch));
+    let registry = transactions.registry;
+    let batch = transactions.cores.shared.services.scripts.with_texts(registry, batch);
     let job = Job { watched, ..Job::new(registry, &batch, transaction) };
     let mut holder = Holder::new(transactions, None);
-    let whole = match (reach, together_key(&batch, keys)) {
-        (Reach::Closed, _) => complete(txn::as_group(&mut holder, job))
-            .map(|outcome| outcome.map(|(Outcome::Answered(answer) | Outcome::Waits(_, answer))| answer)),
-        (Reach::Open, Some(key)) if watched.is_empty() => as_open_group(&mut Session::new(&mut holder, registry), &key, job),
-        _ => Ok(None),
-    };
+    let whole = complete(txn::as_whole(&mut holder, job, reach));
     let result = whole.and_then(|answer| answer.map_or_else(|| command_by_command(&mut holder, job, keys, reach), Ok));
     result.unwrap_or_else(|failure| holder.fail(failure))
-}
-
-/// Returns the commands with the texts of their scripts, for a node that does not know these scripts.
-fn with_texts(transactions: &Transactions, batch: &Batch) -> Batch {
-    let (registry, scripts) = (transactions.registry, &transactions.cores.shared.services.scripts);
-    let mut spelled = Batch::default();
-    for (call, words) in batch::calls(&batch.bytes) {
-        let script = registry.spec(call.number).filter(|spec| is_script(spec));
-        match script.and_then(|_| scripts.with_text(registry, call, words)) {
-            Some((call, words)) => spelled.push(call, &words),
-            None => spelled.push(call, words),
-        }
-    }
-    spelled
-}
-
-/// A key that routes the commands to their coordinator, if all of them use one `together` database.
-fn together_key(batch: &Batch, keys: &BTreeMap<KeyName, usize>) -> Option<KeyName> {
-    let mut databases = batch::calls(&batch.bytes).map(|(call, _)| call.database);
-    let database = databases.next().filter(|&first| first >= TOGETHER && databases.all(|other| other == first))?;
-    let named = keys.keys().find(|key| key.database == database).cloned();
-    Some(named.unwrap_or_else(|| KeyName { database, name: b"-"[..].into() }))
-}
-
-fn as_open_group(session: &mut Session<'_, Holder<'_, '_>>, key: &KeyName, job: Job<'_>) -> Result<Option<Vec<u8>>, Failure> {
-    let answers = complete(session.as_open_group(key, job.batch))?;
-    let head = |count: usize| job.transaction.map_or_else(Vec::new, |_| format!("*{count}\r\n").into_bytes());
-    Ok(answers.map(|answers| [head(answers.len()), answers.concat()].concat()))
 }
 
 /// Runs the job on this node. Retries it while it conflicts with other holders before its first write.
@@ -128,8 +96,8 @@ fn attempt(
         return Ok((aborted(job.transaction), Vec::new()));
     }
     // No other script has locks now. Without this, scripts that once left the fast path would keep each other off it.
-    if let Some(key) = together_key(job.batch, keys).filter(|_| reach == Reach::Open)
-        && let Some(answer) = as_open_group(session, &key, job)?
+    if let Some(key) = txn::together_key(job).filter(|_| reach == Reach::Open)
+        && let Some(answer) = complete(session.reply_of_open_group(&key, job))?
     {
         return Ok((answer, Vec::new()));
     }

@@ -152,7 +152,7 @@ pub fn key_here<'a>(context: &mut Context, calls: impl Iterator<Item = (Call, &'
 }
 
 /// Whether no core can execute a command: it is about the node, or it may write to another database.
-pub(super) fn needs_thread(context: &Context, call: Call, words: &[u8]) -> bool {
+pub(in crate::runtime) fn needs_thread(context: &Context, call: Call, words: &[u8]) -> bool {
     context.protocol.registry.is_question(call.number) || super::names_database(call, words, context)
 }
 

@@ -1,0 +1,80 @@
+//! Requests of a ring wait for the network side by side.
+//!
+//! Lives here: transactions, scripts, pops and runs of deletes over slow links. The measure is the round trips that another client
+//! completes meanwhile, so a busy machine changes nothing. Not here: their results under faults (`redis`, `simulation`).
+
+use std::time::Duration;
+
+use support::redis::Redis;
+
+use super::{KEYS_COUNT, ProxiedRing, ask_all};
+
+const CLIENTS_COUNT: usize = 24;
+
+fn start() -> ProxiedRing {
+    ProxiedRing::apart(&["--failure_timeout=2000", "--database=2=together,keep"], Duration::from_millis(20))
+}
+
+/// Counts the replicated writes, of one or two round trips each, that a client completes while `work` runs.
+fn writes_during(nodes: &ProxiedRing, work: impl FnOnce() + Send) -> usize {
+    let mut clock = Redis::connect(&nodes.ring.id(0));
+    std::thread::scope(|scope| {
+        let working = scope.spawn(work);
+        (0..).take_while(|_| !working.is_finished()).inspect(|_| _ = clock.ask("INCR clock")).count()
+    })
+}
+
+/// Symptom: 32 clients got as many transactions a second as one. Cause: one thread sent them, and waited for each reply.
+#[test]
+#[ignore = "slow"]
+fn transactions_scripts_and_pops_of_different_clients_overlap() {
+    let nodes = start();
+    let mut clients = [(); CLIENTS_COUNT].map(|()| Redis::connect(&nodes.ring.id(0)));
+    let stories = [
+        ("MULTI; INCR a#; EXPIRE a# 600; EXEC", "1 1"),
+        ("MULTI; INCR {b#}1; INCR {b#}2; EXEC", "1 1"),
+        ("MULTI; INCR c#; INCR d#; EXEC", "1 1"),
+        ("WATCH e#; MULTI; INCR e#; EXEC", "1"),
+        ("EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 {f#}1 {f#}2", "2"),
+        ("RPUSH g# job; BLPOP g# 5", "g# job"),
+        ("RPUSH h# job; BLMOVE h# i# LEFT LEFT 5", "job"),
+        ("SELECT 2; EVAL return(redis.call('incr',ARGV[1])) 0 j#", "1"),
+    ];
+    for (commands, expected) in stories {
+        let of = |text: &str, client: usize| text.replace('#', &client.to_string());
+        let count = writes_during(&nodes, || {
+            clients.iter_mut().enumerate().for_each(|(number, client)| client.send(&of(commands, number)));
+            for (number, client) in clients.iter_mut().enumerate() {
+                let answers: Vec<String> = commands.split("; ").map(|_| client.answer()).collect();
+                assert_eq!(answers.last(), Some(&of(expected, number)), "{commands}");
+            }
+        });
+        assert!(count < CLIENTS_COUNT / 2, "{commands}: {count}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn many_transactions_on_the_same_keys_all_take_effect_once() {
+    let nodes = start();
+    let mut clients: Vec<Redis> = (0..CLIENTS_COUNT).map(|number| Redis::connect(&nodes.ring.id(number % 3))).collect();
+    clients.iter_mut().for_each(|client| client.send("MULTI; INCR k0; INCR k1; INCR k2; EXEC"));
+    let mut replies: Vec<String> = clients.iter_mut().map(|client| [(); 5].map(|()| client.answer())[4].clone()).collect();
+    let mut expected: Vec<String> = (2..CLIENTS_COUNT + 2).map(|count| format!("{count} {count} {count}")).collect();
+    [&mut replies, &mut expected].into_iter().for_each(|lines| lines.sort());
+    assert_eq!(replies, expected);
+}
+
+/// Symptom: a pipeline of 50 DELs took 40 times as long as one of SETs. Cause: each waited for the one before.
+#[test]
+#[ignore = "slow"]
+fn a_run_of_deletes_or_of_pushes_waits_once() {
+    let nodes = start();
+    for command in ["DEL", "RPUSH job", "UNLINK"] {
+        let count = writes_during(&nodes, || assert_eq!(ask_all(&nodes.ring, 0, 0, command), ["1"; KEYS_COUNT]));
+        assert!(count < KEYS_COUNT / 4, "{command}: {count}");
+    }
+    // A push still waits for a write of another kind, and so does a delete.
+    let pairs: Vec<String> = (0..KEYS_COUNT / 2).map(|key| format!("RPUSH k{key} job; DEL other{key}")).collect();
+    assert!(writes_during(&nodes, || _ = Redis::connect(&nodes.ring.id(0)).ask(&pairs.join("; "))) > KEYS_COUNT / 8);
+}
