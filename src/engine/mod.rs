@@ -229,6 +229,7 @@ pub struct Engine {
     random: Random,
     /// Keys that a command on several cores has, or that are held for their waiters.
     lent: commands::redis::Lent,
+    stopped: replication::stopped_time::StoppedTime,
     /// A structure on its way into the log.
     given: Option<Box<dyn Large>>,
     /// What the last command has changed in one.
@@ -404,6 +405,7 @@ impl Engine {
             joined: Vec::new(),
             random: Random(secret[0] ^ secret[1].rotate_left(32)),
             lent: commands::redis::Lent::default(),
+            stopped: Default::default(),
             given: None,
             deltas: replication::deltas::Deltas::default(),
             listeners: Listeners::new(),
@@ -513,6 +515,7 @@ impl Engine {
     /// Touches at most about `budget` items. Returns whether more remains to be done at once.
     pub fn tick(&mut self, now: Timestamp, budget: u32) -> bool {
         self.trim_delta(now);
+        let now = self.time_of_upkeep(now);
         self.upkeep(now, budget)
     }
 

@@ -1,7 +1,8 @@
 //! Takes and releases the key locks of one attempt at a job. All locks of an attempt share one token.
 //!
 //! ```text
-//!   lock (ascending, one key at a time) --> write (each releases its lock) --> release (the other keys, in parallel)
+//!   try all locks at once --+--------------------------------------------+--> write (each releases its lock) --> release the others
+//!                           +-- one is taken: release, and lock ascending -+
 //! ```
 //!
 //! Lives here: taking and releasing locks. Not here: the choice of keys and commands (`strategies`, `list_moves`).
@@ -34,6 +35,21 @@ pub(super) struct Look {
     pub room_bytes: usize,
 }
 
+/// The commands that write one key.
+pub(super) struct Write {
+    pub key: KeyName,
+    pub commands: Batch,
+    /// They are executed only if the key has not changed since it was locked.
+    pub needs_unchanged: bool,
+}
+
+/// A request that lacks only the token.
+struct Order {
+    key: KeyName,
+    claim: Claim,
+    commands: Batch,
+}
+
 impl<'a, N: Nodes> Attempt<'a, N> {
     pub(super) fn new(nodes: &'a mut N, job: Job<'a>) -> Self {
         Self { token: nodes.begin_attempt(), nodes, job, held: BTreeMap::new() }
@@ -42,6 +58,11 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     /// Locks the keys whose coordinators support locks. Returns each key's reply to its reads.
     pub(super) async fn hold(&mut self, looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
         let life_ms = life_ms(looks.len());
+        if looks.len() > 1
+            && let Some(replies) = self.try_hold(&looks, life_ms).await?
+        {
+            return Ok(replies);
+        }
         let (mut replies, mut since_ms) = (BTreeMap::new(), None);
         for (key, Look { commands, room_bytes }) in looks {
             let claim = Claim::Hold { life_ms, room_bytes: room_bytes as u32 };
@@ -60,6 +81,38 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         Ok(replies)
     }
 
+    /// Takes all locks in one round trip. `None`, with no key locked, if one was not free.
+    async fn try_hold(
+        &mut self,
+        looks: &BTreeMap<&KeyName, Look>,
+        life_ms: u32,
+    ) -> Result<Option<BTreeMap<KeyName, Reply>>, Failure> {
+        let began_ms = self.nodes.elapsed_ms();
+        let order = |(key, look): (&&KeyName, &Look)| {
+            let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
+            Order { key: (*key).clone(), claim, commands: look.commands.clone() }
+        };
+        let (mut replies, mut failure) = (BTreeMap::new(), None);
+        for (key, reply) in looks.keys().zip(self.send_all(looks.iter().map(order).collect()).await) {
+            match reply {
+                Ok(reply) => {
+                    self.held.extend(reply.version.map(|version| ((*key).clone(), version)));
+                    replies.insert((*key).clone(), reply);
+                }
+                Err(AGAIN) => {}
+                Err(Failure::Trouble(Trouble::Unknown)) => failure = Some(Trouble::Away.into()),
+                Err(other) => failure = Some(other),
+            }
+        }
+        failure.map_or(Ok(()), Err)?;
+        // After a long wait for one key, another lock might expire between two writes.
+        if replies.len() == looks.len() && self.nodes.elapsed_ms() - began_ms <= u64::from(life_ms / 2) {
+            return Ok(Some(replies));
+        }
+        self.release(|_| true).await;
+        Ok(None)
+    }
+
     pub(super) fn holds(&self, key: &KeyName) -> bool {
         self.held.contains_key(key)
     }
@@ -71,19 +124,35 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Executes commands on a key, unless the key has changed since it was locked.
     pub(super) async fn write_if_unchanged(&mut self, key: &KeyName, commands: Batch) -> Result<Reply, Failure> {
-        let claim = self.held.get(key).map_or(Claim::Finish, |&version| Claim::FinishIf { version });
-        let reply = self.send(key, claim, commands).await?;
-        self.held.remove(key);
-        Ok(reply)
+        self.write_one(Write { key: key.clone(), commands, needs_unchanged: true }).await
     }
 
     /// Executes commands on a key, even if its lock is lost.
     pub(super) async fn write(&mut self, key: &KeyName, commands: Batch) -> Result<Reply, Failure> {
-        let reply = self.send(key, Claim::Finish, commands).await?;
-        if self.held.remove(key).zip(reply.version).is_some_and(|(held, found)| held != found) {
-            self.nodes.note_overtaken();
+        self.write_one(Write { key: key.clone(), commands, needs_unchanged: false }).await
+    }
+
+    async fn write_one(&mut self, write: Write) -> Result<Reply, Failure> {
+        self.write_each(vec![write]).await.pop().unwrap_or(Err(Trouble::Unknown.into()))
+    }
+
+    /// Writes different keys in parallel. Returns their replies in the same order.
+    pub(super) async fn write_each(&mut self, writes: Vec<Write>) -> Vec<Result<Reply, Failure>> {
+        let keys: Vec<KeyName> = writes.iter().map(|write| write.key.clone()).collect();
+        let order = |Write { key, commands, needs_unchanged }| {
+            let version = self.held.get(&key).filter(|_| needs_unchanged);
+            Order { claim: version.map_or(Claim::Finish, |&version| Claim::FinishIf { version }), key, commands }
+        };
+        let orders: Vec<Order> = writes.into_iter().map(order).collect();
+        let are_unconditional: Vec<bool> = orders.iter().map(|order| order.claim == Claim::Finish).collect();
+        let replies = self.send_all(orders).await;
+        for ((key, is_unconditional), reply) in keys.iter().zip(are_unconditional).zip(&replies) {
+            let Ok(reply) = reply else { continue };
+            if self.held.remove(key).zip(reply.version).is_some_and(|(held, found)| is_unconditional && held != found) {
+                self.nodes.note_overtaken();
+            }
         }
-        Ok(reply)
+        replies
     }
 
     /// Executes the whole job at the coordinator of `key`, which coordinates all keys that are still locked.
@@ -120,10 +189,19 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     }
 
     async fn send(&mut self, key: &KeyName, claim: Claim, commands: Batch) -> Result<Reply, Failure> {
-        let count = batch::calls(&commands.bytes).count();
-        let replies = self.nodes.ask(vec![Request::claiming(key, self.token, claim, commands)]).await;
-        let reply = Reply::read(replies.first().map_or(b"", Vec::as_slice))?;
-        if reply.answers.len() == count { Ok(reply) } else { Err(Trouble::Unknown.into()) }
+        self.send_all(vec![Order { key: key.clone(), claim, commands }]).await.pop().unwrap_or(Err(Trouble::Unknown.into()))
+    }
+
+    /// Sends requests in parallel. Returns one result for each.
+    async fn send_all(&mut self, orders: Vec<Order>) -> Vec<Result<Reply, Failure>> {
+        let counts: Vec<usize> = orders.iter().map(|order| batch::calls(&order.commands.bytes).count()).collect();
+        let request = |Order { key, claim, commands }| Request::claiming(&key, self.token, claim, commands);
+        let mut replies = self.nodes.ask(orders.into_iter().map(request).collect()).await.into_iter();
+        let read = |count: usize| {
+            let reply = Reply::read(&replies.next().unwrap_or_default())?;
+            if reply.answers.len() == count { Ok(reply) } else { Err(Trouble::Unknown.into()) }
+        };
+        counts.into_iter().map(read).collect()
     }
 }
 
@@ -135,5 +213,5 @@ pub(super) fn life_ms(keys_count: usize) -> u32 {
 /// Time after which an unreleased lock expires, in milliseconds. Half of it exceeds the 0.6 s after which a silent node counts as
 /// unreachable. All of it is below `limits::PEER_OPERATION_MS_MAX`, so that commands that wait for a dead holder still execute.
 const LIFE_MS: u32 = 2000;
-/// Additional lifetime for each key of the job: its lock and its write take one round trip each.
+/// Additional lifetime for each key of the job: its lock may take a round trip of its own.
 const LIFE_MS_PER_KEY: u32 = 10;

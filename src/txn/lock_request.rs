@@ -59,6 +59,8 @@ impl Request {
 pub(crate) enum Claim {
     /// Wait for other holders, make room for the write that follows, and lock the key.
     Hold { life_ms: u32, room_bytes: u32 },
+    /// As `Hold`, but fail if another holder has the lock. A holder may send these in any order. Older releases always fail.
+    TryHold { life_ms: u32, room_bytes: u32 },
     /// Execute if the key still has this version, and release the lock.
     FinishIf { version: u64 },
     /// Wait for other holders, execute, and release the lock.
@@ -90,6 +92,7 @@ impl Claim {
         let number = u64::from_le_bytes(number.try_into().ok()?);
         let claim = match kind {
             b'h' => Self::Hold { life_ms: number as u32, room_bytes: (number >> 32) as u32 },
+            b't' => Self::TryHold { life_ms: number as u32, room_bytes: (number >> 32) as u32 },
             b'i' => Self::FinishIf { version: number },
             b'f' => Self::Finish,
             b'g' => Self::Group,
@@ -112,6 +115,7 @@ impl Claim {
     pub(crate) fn to_words(self, token: u64) -> [u8; 17] {
         let (kind, number) = match self {
             Self::Hold { life_ms, room_bytes } => (b'h', u64::from(room_bytes) << 32 | u64::from(life_ms)),
+            Self::TryHold { life_ms, room_bytes } => (b't', u64::from(room_bytes) << 32 | u64::from(life_ms)),
             Self::FinishIf { version } => (b'i', version),
             Self::Finish => (b'f', 0),
             Self::Group => (b'g', 0),
@@ -169,7 +173,8 @@ mod tests {
 
     #[test]
     fn the_bytes_of_claims_stay_as_released() {
-        let released: [(Claim, &[u8]); 8] = [
+        let released: [(Claim, &[u8]); 9] = [
+            (Claim::TryHold { life_ms: 1, room_bytes: 2 }, b"t\x07\0\0\0\0\0\0\0\x01\0\0\0\x02\0\0\0"),
             (Claim::Hold { life_ms: 1, room_bytes: 2 }, b"h\x07\0\0\0\0\0\0\0\x01\0\0\0\x02\0\0\0"),
             (Claim::FinishIf { version: 3 }, b"i\x07\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0"),
             (Claim::Finish, b"f\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),

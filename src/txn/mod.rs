@@ -3,11 +3,11 @@
 //! ```text
 //!   one key              send it to the coordinator                                                             1 round trip
 //!   one routing hash     send it to the coordinator, which executes it as a group (`cluster::txn::same_tag`)    1 round trip
-//!   several hashes       lock a, lock b (ascending) --> write the keys that gain data --> write the keys that lose data
+//!   several hashes       lock all keys --> write the keys that gain data --> write the keys that lose data       3 to 7
 //! ```
 //!
 //! Other commands on a locked key wait at its coordinator. A write releases the lock of its key, and the locks of a dead holder
-//! expire. Every holder locks its keys in the same order, so holders cannot deadlock. A node that dies between two writes leaves
+//! expire. A holder that waits for locks takes them in ascending order, so none deadlocks. A node that dies between two writes leaves
 //! an element in both keys, never in neither, and the client gets an error that says so. Identifiers call a lock a *hold*.
 //!
 //! The steps are `async`, so that a core and the simulator can interleave holders. The transaction thread blocks in [`Nodes::ask`].

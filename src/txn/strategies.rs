@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::attempt::{Attempt, Look};
+use super::attempt::{Attempt, Look, Write};
 use super::lock_request::{Claim, Request};
 use super::plan::{Flow, Part, Plan};
 use super::replies::{self, Reply};
@@ -52,7 +52,7 @@ async fn send_whole(attempt: &mut Attempt<'_, impl Nodes>, plan: &Plan, claim: C
     }
 }
 
-/// Locks all keys, and writes them one at a time.
+/// Locks all keys, and has each coordinator write its own.
 pub(super) async fn key_by_key(attempt: &mut Attempt<'_, impl Nodes>, plan: &Plan) -> Result<Outcome, Failure> {
     let job = attempt.job;
     let looks = plan.parts.iter().map(|(key, part)| (key, look_at(key, part, job.registry)));
@@ -92,7 +92,8 @@ fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
     Look { commands, room_bytes: if gains { key.name.len() + part.commands.bytes.len() } else { 0 } }
 }
 
-/// Writes the keys that gain data before those that lose data, and stops at the first failure.
+/// Writes the keys that gain data before those that lose data, and stops at the first failure. The first key is written alone,
+/// and then all keys of one flow in parallel.
 async fn write_in_order(
     attempt: &mut Attempt<'_, impl Nodes>,
     plan: &Plan,
@@ -105,17 +106,21 @@ async fn write_in_order(
     }
     writes.sort_by_key(|(key, _)| plan.parts[key].flow);
     let mut replies = Vec::new();
-    for (key, commands) in writes {
-        let part = &plan.parts[&key];
+    while let Some((first, _)) = writes.first() {
+        let (is_first, flow) = (replies.is_empty(), plan.parts[first].flow);
+        let count = if is_first { 1 } else { writes.iter().take_while(|(key, _)| plan.parts[key].flow == flow).count() };
+        let keys: Vec<KeyName> = writes[..count].iter().map(|(key, _)| key.clone()).collect();
         // The first write cannot be rolled back, so the job then completes wherever that overwrites no other write.
-        let reply = match replies.is_empty() || part.is_copied || part.watched.is_some() {
-            true => attempt.write_if_unchanged(&key, commands).await,
-            false => attempt.write(&key, commands).await,
+        let write = |(key, commands): (KeyName, Batch)| {
+            let part = &plan.parts[&key];
+            Write { key, commands, needs_unchanged: is_first || part.is_copied || part.watched.is_some() }
         };
-        match reply.and_then(|reply| check_written(part, reply)) {
-            Ok(reply) => replies.push((key, reply)),
-            Err(failure) if replies.is_empty() && !is_not_copied(&failure) => return Err(failure),
-            Err(_) => return Err(Trouble::Half.into()),
+        for (key, reply) in keys.into_iter().zip(attempt.write_each(writes.drain(..count).map(write).collect()).await) {
+            match reply.and_then(|reply| check_written(&plan.parts[&key], reply)) {
+                Ok(reply) => replies.push((key, reply)),
+                Err(failure) if is_first && !is_not_copied(&failure) => return Err(failure),
+                Err(_) => return Err(Trouble::Half.into()),
+            }
         }
     }
     Ok(replies)

@@ -716,12 +716,17 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
             turn.engine.note_changes_of_last_key();
         }
         Some(claim) => {
-            let Some(version) = locks::admit(turn, id, claim) else { return };
-            let outcome = execute(turn).unwrap_or(Outcome::Done);
-            if !matches!(outcome, Outcome::Busy) {
-                locks::on_executed(turn, id, claim, version);
-            }
-            go_on(turn, id, outcome);
+            let time = locks::time_for(turn, id, claim);
+            let now = std::mem::replace(&mut turn.now, time);
+            let outcome = locks::admit(turn, id, claim).map(|version| {
+                let outcome = execute(turn).unwrap_or(Outcome::Done);
+                if !matches!(outcome, Outcome::Busy) {
+                    locks::on_executed(turn, id, claim, version);
+                }
+                outcome
+            });
+            turn.now = now;
+            outcome.into_iter().for_each(|outcome| go_on(turn, id, outcome));
         }
     }
 }

@@ -126,6 +126,20 @@ pub(in crate::cluster) fn in_the_way(turn: &mut Turn<'_>, id: OperationId) -> Op
     turn.cluster.holds.get(key_hash, turn.at).filter(|&hold| waits_for(hold, claim_of(turn, id)))
 }
 
+/// The time at which a request's commands are executed. For a script, that of its first command on the key.
+pub(in crate::cluster) fn time_for(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim)) -> Timestamp {
+    let Some(key_hash) = turn.op(id).map(|op| op.key_hash).filter(|_| matches!(claim, Claim::Keep { .. })) else {
+        return turn.now;
+    };
+    match turn.cluster.holds.get(key_hash, turn.at) {
+        Some(hold) if hold.token != token => return turn.now,
+        Some(hold) if hold.is_kept => {}
+        // The last script's lock may have expired.
+        _ => turn.engine.resume_time(key_hash),
+    }
+    turn.engine.stop_time(key_hash, turn.now)
+}
+
 /// Checks the condition of a lock request on one key. Returns the key's version if the commands may be executed; otherwise
 /// answers the request.
 pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim)) -> Option<u64> {
@@ -140,6 +154,7 @@ pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, cl
     }
     let is_lost = match (claim, holder) {
         (Claim::Keep { version: ANY_VERSION }, _) => false,
+        (Claim::TryHold { .. }, Some(holder)) => holder != token,
         (Claim::FinishIf { version } | Claim::Keep { version }, Some(holder)) => {
             holder != token || (version != found && !has_lapsed(turn, id, version))
         }
@@ -170,7 +185,7 @@ pub(in crate::cluster) fn is_late_pop(turn: &mut Turn<'_>, id: OperationId) -> b
 /// Whether a lock is rejected for lack of memory. Failing now is better than after the holder has written other keys.
 fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
     let (room_bytes, call) = match (claim, command.verb) {
-        (Claim::Hold { room_bytes, .. }, Verb::Call(call)) => (room_bytes, call),
+        (Claim::Hold { room_bytes, .. } | Claim::TryHold { room_bytes, .. }, Verb::Call(call)) => (room_bytes, call),
         (Claim::Keep { version: ANY_VERSION }, Verb::Call(call)) => (0, call),
         _ => return false,
     };
@@ -211,13 +226,13 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
     let (hash, key_hash, known_until) = (op.hash, op.key_hash, op.known_until);
     let reply = &mut op.write_state().reply;
     // A deferred reply must be sent alone, and a holder needs the version only if it locks the key.
-    if matches!(claim, Claim::Hold { .. }) || is_kept || reply.deferred().is_none() {
+    if matches!(claim, Claim::Hold { .. } | Claim::TryHold { .. }) || is_kept || reply.deferred().is_none() {
         let answers = std::mem::take(reply).flatten();
         reply.put(format!(":{version}\r\n").as_bytes());
         reply.put(&answers);
     }
     let life_ms = match claim {
-        Claim::Hold { life_ms, .. } if !is_forgotten => u64::from(life_ms).min(LIFE_MS_MAX),
+        Claim::Hold { life_ms, .. } | Claim::TryHold { life_ms, .. } if !is_forgotten => u64::from(life_ms).min(LIFE_MS_MAX),
         Claim::Keep { .. } if !is_forgotten => KEPT_MS,
         _ => return release(turn, key_hash, token),
     };
@@ -231,6 +246,7 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
 pub(in crate::cluster) fn release(turn: &mut Turn<'_>, key_hash: u64, token: u64) {
     if turn.cluster.holds.0.get(&key_hash).is_some_and(|hold| hold.token == token) {
         turn.cluster.holds.0.remove(&key_hash);
+        turn.engine.resume_time(key_hash);
         turn.cluster.operations.resume(key_hash);
     }
 }
@@ -241,7 +257,8 @@ pub(in crate::cluster) fn sweep(turn: &mut Turn<'_>) {
     for key_hash in turn.cluster.holds.sweep(turn.at) {
         let is_kept = turn.cluster.holds.get(key_hash, turn.at).is_some_and(|hold| hold.is_kept);
         for id in turn.cluster.operations.idle(key_hash) {
-            if is_kept && must_yield(turn, id) {
+            // A try that came before the lock may stand behind a request that waits for it, and its holder may have locked other keys.
+            if (is_kept && must_yield(turn, id)) || matches!(claim_of(turn, id), Some((_, Claim::TryHold { .. }))) {
                 answer_lost(turn, id);
             } else {
                 reject::give_back_if_old(turn, id);

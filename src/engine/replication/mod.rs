@@ -19,6 +19,7 @@ mod creations;
 pub(super) mod deltas;
 pub(super) mod fences;
 pub(super) mod record_tombstones;
+pub(super) mod stopped_time;
 
 use std::cmp::Ordering;
 
@@ -165,6 +166,11 @@ impl Engine {
         }
         let found = self.locate(self.index.hash(key), key.bytes, now.seconds());
         found.is_some_and(|(_, location)| !self.log.record(location).is_tombstone())
+    }
+
+    /// Whether the key's item was evicted so lately that the index still has its ghost.
+    pub(crate) fn has_evicted_lately(&self, key: &Key<'_>) -> bool {
+        self.index.has_evicted(self.index.hash(key))
     }
 
     /// Deletes the key's local item up to `version`, and leaves a tombstone of that version. A delete does this when
@@ -429,7 +435,10 @@ impl Engine {
         let log = &self.log;
         let place = self.index.find(hash, |location| log.record(location).key() == key)?;
         let location = self.index.slot(place).location();
-        if !log.record(location).unreadable(now, self.fence) && !self.is_covered(log.record(location)) {
+        let is_readable = |now| !log.record(location).unreadable(now, self.fence);
+        if (is_readable(now) || is_readable(self.time_of(key, self.now).seconds().min(now)))
+            && !self.is_covered(log.record(location))
+        {
             return Some((place, location));
         }
         self.remove_unreadable(Found { place, location }, hash, now);

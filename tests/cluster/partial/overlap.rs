@@ -53,6 +53,19 @@ fn transactions_scripts_and_pops_of_different_clients_overlap() {
     }
 }
 
+/// Symptom: a transaction took two round trips for each key.
+#[test]
+#[ignore = "slow"]
+fn a_transaction_on_many_keys_takes_a_few_round_trips() {
+    let nodes = start();
+    let commands: String = (0..KEYS_COUNT).map(|key| format!("INCR k{key}; ")).collect();
+    let mut client = Redis::connect(&nodes.ring.id(0));
+    let count = writes_during(&nodes, || {
+        assert!(client.ask(&format!("MULTI; {commands}EXEC")).ends_with(&["2"; KEYS_COUNT].join(" ")))
+    });
+    assert!(count < KEYS_COUNT / 4, "{count}");
+}
+
 #[test]
 #[ignore = "slow"]
 fn many_transactions_on_the_same_keys_all_take_effect_once() {

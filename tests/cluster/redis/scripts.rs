@@ -64,6 +64,20 @@ fn a_script_that_is_loaded_again_reaches_a_restarted_node() {
     assert_eq!(Redis::connect(&nodes[1]).ask(&format!("EVALSHA {sha} 0")), "7");
 }
 
+/// Symptom: a rate limiter's counter lost its expiry. Cause: the key expired between two commands of a script, and `INCR` made it anew.
+#[test]
+#[ignore = "slow"]
+fn no_key_expires_in_the_middle_of_a_script() {
+    let (ring, nodes) = start(2, &["--cores", "1", "--redundancy", "2"]);
+    let (mut client, keys) = (Redis::connect(&nodes[0]), [0, 1].map(|node| key_of(&ring, node, "limit")));
+    let script = "local function each(...) for _, key in ipairs(KEYS) do redis.call(arg[1], key, unpack(arg, 2)) end end
+        local function wait() local start = os.clock() while os.clock() - start < 0.6 do end end
+        each('set', 0, 'px', 20) wait() each('incr') wait() each('incr') wait()
+        return {redis.call('incr', KEYS[1]), redis.call('incr', KEYS[2]), redis.call('pttl', KEYS[1]), redis.call('pttl', KEYS[2])}";
+    assert_eq!(eval(&mut client, script, &[&keys[0], &keys[1]], &[]), "3 3 20 20");
+    assert_eq!(client.ask(&format!("EXISTS {}", keys.join(" "))), "0");
+}
+
 #[test]
 fn keys_of_several_nodes_are_refused_where_that_is_disabled() {
     let (ring, nodes) = start(2, &["--cores", "1", "--disable_cross_node"]);

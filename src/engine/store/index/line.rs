@@ -180,10 +180,21 @@ fn oldest_ghost(line: &Line, epoch: u64) -> Option<usize> {
 /// Removes the ghost of a hash from a line of this depth, and returns it with its age.
 #[inline]
 pub(super) fn take_ghost(line: &mut Line, hash: u64, depth: u32, epoch: u64) -> Option<(Ghost, u64)> {
-    let wanted = window(hash, depth) << HASH_SHIFT | GHOST | (hash >> 48) << 20;
-    let word = line.0.iter_mut().find(|word| (**word ^ wanted) & (HASH_MASK | KIND_MASK | GHOST_HASH_MASK) == 0)?;
-    let word = std::mem::take(word);
+    let word = std::mem::take(line.0.iter_mut().find(|word| is_ghost_of(**word, hash, depth))?);
     Some((Ghost::from_bits(word >> GHOST_KIND_SHIFT & 3), ghost_age(word, epoch)))
+}
+
+/// Whether a line of this depth has the ghost of an evicted item with this hash.
+pub(super) fn has_evicted(line: &Line, hash: u64, depth: u32) -> bool {
+    line.0
+        .iter()
+        .any(|&word| is_ghost_of(word, hash, depth) && Ghost::from_bits(word >> GHOST_KIND_SHIFT & 3) != Ghost::Expired)
+}
+
+#[inline]
+fn is_ghost_of(word: u64, hash: u64, depth: u32) -> bool {
+    let wanted = window(hash, depth) << HASH_SHIFT | GHOST | (hash >> 48) << 20;
+    (word ^ wanted) & (HASH_MASK | KIND_MASK | GHOST_HASH_MASK) == 0
 }
 
 /// Approximate number of evictions since a ghost was made.

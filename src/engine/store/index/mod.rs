@@ -420,6 +420,12 @@ impl Index {
         }
     }
 
+    /// Whether a ghost records that the item with this hash was evicted.
+    pub fn has_evicted(&self, hash: u64) -> bool {
+        let (number, depth) = self.line_of(hash);
+        line::has_evicted(self.line(number), hash, depth)
+    }
+
     /// Removes the key's ghost. Returns it with its age in ghosts, if that is at most `ghosts_max`.
     pub fn take_ghost(&mut self, hash: u64, ghosts_max: usize) -> Option<(Ghost, u64)> {
         let (number, depth) = self.line_of(hash);

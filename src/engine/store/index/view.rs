@@ -2,7 +2,7 @@
 //!
 //! Lives here: that search. Not here: how its result is validated (`direct`), the writer's own searches (`index`).
 
-use super::line::{Slot, link_of, matches, wanted};
+use super::line::{Slot, has_evicted, link_of, matches, wanted};
 use super::{CHAIN_LINES_MAX, line_of};
 use crate::arena::LinesView;
 
@@ -27,6 +27,12 @@ impl IndexView {
             line = self.overflow.copy(!next as usize)?;
         }
         None
+    }
+
+    /// See `Index::has_evicted`. `None` as for `first_match`.
+    pub fn has_evicted(&self, hash: u64, count: usize) -> Option<bool> {
+        let (number, depth) = line_of(hash, count, count.checked_ilog2()?);
+        Some(has_evicted(&self.lines.copy(number as usize)?, hash, depth))
     }
 
     /// Prefetches the first line of a hash.
