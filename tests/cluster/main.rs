@@ -12,6 +12,7 @@ mod durable;
 mod http;
 mod loads;
 mod long_answers;
+mod misses;
 mod near;
 mod ordered;
 mod overload;

@@ -68,7 +68,10 @@ fn is_readable(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
         && cluster.leases.missing_count() == 0
         && !(cluster.readers.is_on() || turn.engine.has_upstreams() || turn.engine.has_stubs())
         && key.encoding == Encoding::Plain
-        && (has_no_replicas() || reads::has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
+        && (has_no_replicas()
+            || reads::has_lost_nothing(turn)
+            || turn.engine.contains(key, turn.now)
+            || reads::takes_miss(turn, key))
 }
 
 #[inline(never)]

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   owner, all leases, key not announced as missing, item here or nothing ever lost   -->  no peer
+//!   the same for a plain get of a key that was not evicted lately                     -->  no peer
 //!   owner, otherwise   -->  one other owner; unless its response is authoritative, all peers that may have a newer version
 //!   not an owner       -->  all reachable peers
 //!   just after taking over from a lost coordinator   -->  also all present and next owners, whatever their leases say
@@ -21,16 +22,24 @@ use crate::cluster::state::operations::{OperationId, READ_PEERS_MAX, ReadScope};
 use crate::cluster::state::requests::Purpose;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
-use crate::command::Command;
-use crate::engine::direct::RingState;
+use crate::command::{Command, Verb};
+use crate::engine::direct::{Misses, RingState};
 use crate::key::Key;
 use crate::limits;
 use crate::peer::frame::{Along, FoundFlags};
 use crate::time::Monotonic;
 
-/// Whether a read need not ask other owners: the item is here, or nothing was ever lost here.
+/// Whether a plain get need not ask other owners: the item is here, or is not worth a request.
 pub(super) fn is_local(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
-    has_lost_nothing(turn) || with_plain_key(command, |key| turn.engine.contains(key, turn.now))
+    has_lost_nothing(turn) || with_plain_key(command, |key| turn.engine.contains(key, turn.now) || takes_miss(turn, key))
+}
+
+/// Whether a plain get of an absent key is answered without a peer, although this core has evicted. Owners evict alike, so another
+/// one seldom has a key that left this one long ago; and a cache may miss. A write that builds on the value still asks.
+#[inline]
+pub(super) fn takes_miss(turn: &Turn<'_>, key: &Key<'_>) -> bool {
+    turn.cluster.leases.has_all(turn.at)
+        && !(turn.cluster.handoffs.has_purged() || turn.engine.key_has_upstream(key) || turn.engine.has_evicted_lately(key))
 }
 
 /// Whether a local miss is a miss on every node: this core holds leases from all peers, and has evicted and purged nothing.
@@ -55,7 +64,11 @@ pub(in crate::cluster) fn ring_state(turn: &mut Turn<'_>) -> RingState {
         lease_end: if is_calm { cluster.leases.all_until() } else { Monotonic::LONG_AGO },
         peers_up_until: cross_core::standing(turn).peers_up_until,
         committed: commit::readable_through(turn),
-        knows_misses: cluster.view.ring.redundancy() == 1 || has_lost_nothing(turn),
+        misses: match () {
+            () if cluster.view.ring.redundancy() == 1 || has_lost_nothing(turn) => Misses::Known,
+            () if cluster.handoffs.has_purged() => Misses::Unknown,
+            () => Misses::KnownWithoutGhost,
+        },
     }
 }
 
@@ -102,7 +115,9 @@ pub(super) fn choose_peers(
     let i_own = turn.owns(me, hash);
     let is_repeated = turn.op(op)?.repeated_since.is_some();
     let lacks = (is_repeated || command.verb.needs_present()) && !has_lost_nothing(turn);
-    let lacks = lacks && with_plain_key(command, |key| !turn.engine.contains(key, turn.now));
+    let is_get = matches!(command.verb, Verb::Get(get) if get.is_plain()) && !is_repeated;
+    let lacks =
+        lacks && with_plain_key(command, |key| !(turn.engine.contains(key, turn.now) || (is_get && takes_miss(turn, key))));
     let has_taken_over = has_just_taken_over(turn, hash);
     if i_own && !lacks && !has_taken_over && turn.cluster.leases.has_all(at) && !turn.is_missing(hash) {
         turn.op(op)?.known_until = turn.cluster.leases.all_until();

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU8, AtomicU64, AtomicUsize};
 
 use super::seqlock::Seqlock;
 use super::uses::Uses;
@@ -45,7 +45,7 @@ struct Head {
     gate: Seqlock,
     /// A core has read here since the owner last asked.
     was_read: AtomicBool,
-    knows_misses: AtomicBool,
+    misses: AtomicU8,
     stripe_mask: AtomicUsize,
     lines_count: AtomicUsize,
     fence: AtomicU64,
@@ -74,8 +74,18 @@ pub(super) struct Rules {
     pub flush_at: Option<Timestamp>,
     /// The stamp of the ring's view; `None` on a lone node.
     pub view: Option<u32>,
-    /// A key that is not here is nowhere: no upstream and no other node has it.
-    pub knows_misses: bool,
+    pub misses: Misses,
+}
+
+/// Whether a get of an absent key can be answered without an upstream or another node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Misses {
+    #[default]
+    Unknown,
+    /// Another owner is asked only for a key that was evicted lately, of which the index has a ghost.
+    KnownWithoutGhost,
+    /// A key that is not here is nowhere.
+    Known,
 }
 
 /// Some stripes.
@@ -146,7 +156,16 @@ impl Exposed {
             tagged_fence: Version::from_bits(head.tagged_fence.load(Relaxed)),
             flush_at: head.flush_at_ms.load(Relaxed).checked_sub(1).map(|unix_ms| Timestamp { unix_ms }),
             view: self.view(),
-            knows_misses: head.knows_misses.load(Relaxed),
+            misses: self.misses(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn misses(&self) -> Misses {
+        match self.head.misses.load(Relaxed) {
+            0 => Misses::Unknown,
+            1 => Misses::KnownWithoutGhost,
+            _ => Misses::Known,
         }
     }
 
@@ -235,7 +254,7 @@ impl Exposed {
         head.tagged_fence.store(rules.tagged_fence.bits(), Relaxed);
         head.flush_at_ms.store(rules.flush_at.map_or(0, |at| at.unix_ms.saturating_add(1)), Relaxed);
         head.view.store(rules.view.map_or(0, |stamp| u64::from(stamp) + 1), Relaxed);
-        head.knows_misses.store(rules.knows_misses, Relaxed);
+        head.misses.store(rules.misses as u8, Relaxed);
     }
 
     pub(super) fn set_lease_end(&self, end: Monotonic) {

@@ -33,7 +33,7 @@ mod seqlock;
 mod tests;
 mod uses;
 
-pub(crate) use exposed::Exposed;
+pub(crate) use exposed::{Exposed, Misses};
 use exposed::{Rules, StripeSet};
 pub(crate) use loans::LoanStart;
 pub use mistakes::DirectMistake;
@@ -79,8 +79,8 @@ pub(crate) struct RingState {
     pub peers_up_until: Monotonic,
     /// Writes up to this version have reached their copies.
     pub committed: Version,
-    /// No other node has a key that this one lacks.
-    pub knows_misses: bool,
+    /// Whether another node may have a key that this one lacks.
+    pub misses: Misses,
 }
 
 impl Engine {
@@ -111,7 +111,7 @@ impl Engine {
             tagged_fence: self.tagged_fence(),
             flush_at: self.planned,
             view: ring.map(|ring| ring.view),
-            knows_misses: !self.has_upstreams() && ring.is_none_or(|ring| ring.knows_misses),
+            misses: if self.has_upstreams() { Misses::Unknown } else { ring.map_or(Misses::Known, |ring| ring.misses) },
         };
         let (holds_answers, may_open) = (self.holds_answers(), self.lent.is_empty());
         let written = Progress {

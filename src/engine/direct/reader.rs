@@ -18,6 +18,7 @@ use super::seqlock::Sequence;
 use crate::arena::{self, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES};
 use crate::call::Kind;
 use crate::command::{Item, Value};
+use crate::engine::direct::Misses;
 use crate::engine::store::index::Slot;
 use crate::engine::store::item::{self, EXTENT_ID_BYTES, PlainRecord, Record, UNIT_BYTES};
 use crate::engine::store::segment::{self, Location};
@@ -103,7 +104,7 @@ impl Reader {
         }
         let (attempt, now) = (&lookup.attempt, standpoint.now.seconds());
         let Some(slot) = lookup.slot else {
-            return (shard.rules().knows_misses && attempt.is_valid(shard)).then_some(None);
+            return (attempt.is_sure_of_miss(shard) && attempt.is_valid(shard)).then_some(None);
         };
         let source = Source::at(shard, slot.location())?;
         // SAFETY: a source has the bytes of a front.
@@ -181,6 +182,16 @@ impl Attempt {
     #[inline(always)]
     pub fn search(self, shard: &Exposed) -> Option<Lookup> {
         Some(Lookup { attempt: self, slot: shard.index.first_match(self.hash, self.lines_count)? })
+    }
+
+    /// Whether the key is not worth a request to another node or an upstream, if it is absent here.
+    #[inline(always)]
+    fn is_sure_of_miss(&self, shard: &Exposed) -> bool {
+        match shard.misses() {
+            Misses::Known => true,
+            Misses::KnownWithoutGhost => shard.index.has_evicted(self.hash, self.lines_count) == Some(false),
+            Misses::Unknown => false,
+        }
     }
 
     #[inline(always)]

@@ -346,7 +346,7 @@ fn ring_law() {
     ["a", "b"].into_iter().for_each(|name| bench.set(name, b"0"));
     let lease_end = Monotonic::from_ms(1001);
     let ring =
-        RingState { view: 7, lease_end, peers_up_until: lease_end, committed: bench.engine.clock(), knows_misses: false };
+        RingState { view: 7, lease_end, peers_up_until: lease_end, committed: bench.engine.clock(), misses: Misses::Unknown };
     bench.engine.publish(Some(ring));
     assert_eq!(bench.read("a"), None, "the reader has another view");
     bench.standpoint.view = Some(7);
@@ -356,7 +356,7 @@ fn ring_law() {
     bench.engine.publish_writes();
     bench.engine.publish(Some(ring));
     assert_eq!([bench.read("a"), bench.read("b")], [None, Some(Some(b"0".to_vec()))]);
-    bench.engine.publish(Some(RingState { committed: bench.engine.clock(), knows_misses: true, ..ring }));
+    bench.engine.publish(Some(RingState { committed: bench.engine.clock(), misses: Misses::Known, ..ring }));
     assert_eq!([bench.read("a"), bench.read("nothing")], [Some(Some(b"1".to_vec())), Some(None)]);
     bench.standpoint.at = ring.lease_end;
     assert!(bench.read("a").is_none() && !bench.engine.may_be_borrowed());
