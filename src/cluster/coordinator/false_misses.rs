@@ -88,19 +88,26 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
     if !needs_witness || planted!(turn.cluster.options, FalseMissTrusted) {
         return false;
     }
-    let (bucket, buckets, is_owner) = (turn.bucket_of(key.hash), turn.buckets(), turn.owns(turn.me(), key.hash));
+    let is_owner = turn.owns(turn.me(), key.hash);
     if is_owner && may_have_missed_writes(turn, key.hash, answered) {
         return true;
     }
     let version = turn.engine.header_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
-    let Cluster { view, links, leases, handoffs, .. } = &*turn.cluster;
-    if is_owner && version.max(turn.engine.record_deleted_at(key)) > handoffs.inherited_through() {
-        return false;
-    }
+    let is_own_write = is_owner && version.max(turn.engine.record_deleted_at(key)) > turn.cluster.handoffs.inherited_through();
+    !is_own_write && are_witnesses_silent(turn, key.hash, is_owner, answered)
+}
+
+/// Whether this owner has a witness for every key with this routing hash, without asking for any.
+pub(super) fn has_witness_for_all(turn: &Turn<'_>, hash: u64) -> bool {
+    !(may_be_away(turn) && (may_have_missed_writes(turn, hash, &[]) || are_witnesses_silent(turn, hash, true, &[])))
+}
+
+fn are_witnesses_silent(turn: &Turn<'_>, hash: u64, is_owner: bool, answered: &[PeerId]) -> bool {
+    let (Cluster { view, links, leases, .. }, bucket) = (&*turn.cluster, turn.bucket_of(hash));
     let count = (view.ring.redundancy() - usize::from(is_owner)).max(1);
     let mut witnesses = view.ranking(bucket).filter(|&node| node != view.me).take(count).peekable();
     let has_told = |node: PeerId| {
-        answered.contains(&node) || (is_owner && leases.has_vouched(links.link_of(node, key.hash, buckets), bucket, key.hash))
+        answered.contains(&node) || (is_owner && leases.has_vouched(links.link_of(node, hash, turn.buckets()), bucket, hash))
     };
     witnesses.peek().is_some() && !witnesses.any(has_told)
 }

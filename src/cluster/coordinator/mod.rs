@@ -701,7 +701,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
         Some((token, claim @ (Claim::Group | Claim::HeldGroup | Claim::OpenGroup))) => {
             let members = match claim {
                 Claim::OpenGroup => same_tag::admit_open(turn, id, token, reads::are_all_known),
-                _ => same_tag::admit(turn, id, (token, claim), reads::is_known),
+                _ => same_tag::admit(turn, id, (token, claim), reads::is_member_known),
             };
             let Some(members) = members else { return locks::answer_lost(turn, id) };
             turn.engine.note_changes_of_all_keys();

@@ -13,7 +13,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::cross_core;
+use super::{cross_core, false_misses};
 use crate::cluster::links::{LinkId, Reach};
 use crate::cluster::replication::commit;
 use crate::cluster::replication::send::{self, Destination};
@@ -24,7 +24,7 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Command, Verb};
 use crate::engine::direct::{Misses, RingState};
-use crate::key::Key;
+use crate::key::{Key, database_of};
 use crate::limits;
 use crate::peer::frame::{Along, FoundFlags};
 use crate::time::Monotonic;
@@ -77,10 +77,29 @@ pub(in crate::cluster) fn is_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     is_current(turn, key.hash) && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
 }
 
-/// Whether `is_known` holds for all keys with this routing hash in a database, including absent keys.
-pub(in crate::cluster) fn are_all_known(turn: &mut Turn<'_>, hash: u64, database: u8) -> bool {
+/// Whether this core, which coordinates a group, needs no read from peers for one of its keys.
+pub(super) fn is_member_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
+    has_newest(turn, key.hash) && (lacks_none(turn, database_of(key.bytes).0) || turn.engine.contains(key, turn.now))
+}
+
+/// Whether `is_member_known` holds for all keys with this routing hash in a database, including absent keys.
+pub(super) fn are_all_known(turn: &mut Turn<'_>, hash: u64, database: u8) -> bool {
+    has_newest(turn, hash) && lacks_none(turn, database)
+}
+
+/// Whether no other owner has a key of this database that this core has dropped.
+fn lacks_none(turn: &Turn<'_>, database: u8) -> bool {
     let may_be_elsewhere = turn.engine.may_have_evicted(database) && turn.cluster.view.ring.redundancy() > 1;
-    is_current(turn, hash) && !may_be_elsewhere && !turn.cluster.handoffs.has_purged()
+    !may_be_elsewhere && !turn.cluster.handoffs.has_purged()
+}
+
+/// As `is_current`, also for another owner that stands in for the first.
+fn has_newest(turn: &mut Turn<'_>, hash: u64) -> bool {
+    is_current(turn, hash)
+        || (turn.owns(turn.me(), hash)
+            && turn.cluster.leases.has_all(turn.at)
+            && !(turn.is_missing(hash) || may_be_coordinated_elsewhere(turn, hash) || has_just_taken_over(turn, hash))
+            && false_misses::has_witness_for_all(turn, hash))
 }
 
 /// Whether this core is the first owner of a routing hash, and the items that it has are the newest.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use support::redis::Redis;
+use support::wait::until;
 
 use super::{KEYS_COUNT, ProxiedRing, ask_all};
 
@@ -64,6 +65,34 @@ fn a_transaction_on_many_keys_takes_a_few_round_trips() {
         assert!(client.ask(&format!("MULTI; {commands}EXEC")).ends_with(&["2"; KEYS_COUNT].join(" ")))
     });
     assert!(count < KEYS_COUNT / 4, "{count}");
+}
+
+/// Symptom: while the first owner was down, each command of a script took a round trip. Cause: only a first owner took whole scripts.
+#[test]
+#[ignore = "slow"]
+fn a_stand_in_executes_a_whole_script() {
+    let nodes = ProxiedRing::start(&["--database=2=together,keep"]);
+    let script = "for step = 1, 20 do redis.call('incr', 'k' .. step) end return redis.call('get', 'k' .. 20)";
+    let connect = |node: usize| {
+        let mut client = Redis::connect(&nodes.ring.id(node));
+        assert_eq!(client.ask("SELECT 2"), "OK");
+        client
+    };
+    let count_at = |node: usize, group: &str, name: &str| nodes.ring.connect(node).stat(group, name).parse::<usize>().unwrap();
+    let mut by_items = [0, 1, 2].map(|node| (count_at(node, "", "curr_items"), node));
+    assert_eq!(connect(0).call(&["EVAL", script, "0"]), "1");
+    by_items.iter_mut().for_each(|(count, node)| *count = count_at(*node, "", "curr_items") - *count);
+    by_items.sort_unstable();
+    let [(0, outsider), (_, one), (_, other)] = by_items else { panic!("{by_items:?}") };
+    let (mut client, sent) = (connect(outsider), count_at(one, "peers", "commands_served"));
+    assert_eq!(client.call(&["EVAL", script, "0"]), "2");
+    nodes.ring.kill(if count_at(one, "peers", "commands_served") > sent { one } else { other });
+    let mut runs_count = 2;
+    until(|| {
+        let (before, reply) = (count_at(outsider, "peers", "commands_forwarded"), client.call(&["EVAL", script, "0"]));
+        runs_count += usize::from(reply.parse::<usize>().is_ok());
+        reply == runs_count.to_string() && count_at(outsider, "peers", "commands_forwarded") == before + 1
+    });
 }
 
 #[test]
