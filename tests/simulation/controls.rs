@@ -76,7 +76,7 @@ fn a_fence_that_is_not_heard_is_caught() {
 #[test]
 #[ignore = "slow"]
 fn a_flush_that_waits_for_nobody_is_caught() {
-    law_sees("flush-order", 825, Mistake::FlushAlone);
+    law_sees("flush-order", 885, Mistake::FlushAlone);
 }
 
 #[test]

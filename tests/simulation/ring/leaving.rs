@@ -230,6 +230,6 @@ fn a_share_that_left_with_its_leaver_is_caught() {
 #[test]
 fn an_owner_that_skips_the_view_of_a_leave_gets_the_share_too() {
     let seed =
-        seeds::first_that_breaks("owners-agree", 32_008_045, |seed| !run(seed, Some(Mistake::LeaverUnreplaced)).is_empty());
+        seeds::first_that_breaks("owners-agree", 32_008_441, |seed| !run(seed, Some(Mistake::LeaverUnreplaced)).is_empty());
     assert_eq!(run(seed, None), [""; 0]);
 }

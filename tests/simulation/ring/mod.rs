@@ -612,7 +612,7 @@ fn writes_that_do_not_go_to_the_next_owners_are_caught() {
 #[test]
 #[ignore = "slow"]
 fn words_that_were_said_under_another_view_are_caught() {
-    is_caught("counts-linear", 179, Mistake::OtherViewHeard);
+    is_caught("counts-linear", 361, Mistake::OtherViewHeard);
 }
 
 #[test]
