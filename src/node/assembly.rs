@@ -84,7 +84,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
-    config::guard(keeper.config(), &shared.services.refusals);
+    config::guard(keeper.config(), &shared.services);
     if !keeper.config().redis.conf.is_on() {
         shared.clock.keep_lifetimes();
     }

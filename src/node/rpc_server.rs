@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   MEMBERS(messages)            --> core --> thread `hear` --> the pub/sub thread --> subscribers
+//!   MEMBERS(subscribers, events) --> core --> thread `hear`
 //!   MEMBERS(facts | copy | keys) --> core --> thread `hear` --> thread `tell`: statistics, or the cores' items --> TOLD: JSON
 //! ```
 //!
@@ -12,8 +13,9 @@
 //! (`statistics::overview`, `statistics::replica_info`).
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use serde::Serialize;
 
 use super::statistics::{Facts, overview, replica_info};
@@ -22,7 +24,9 @@ use crate::node::control::Cores;
 use crate::node::control::rpc::{BUSY, PATIENCE, Request};
 use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
+use crate::node::redis::pubsub::RemoteSubscribers;
 use crate::node::redis::server::cluster::topology::Card;
+use crate::node::redis::server::config::events;
 use crate::node::redis::server::sentinel::election;
 use crate::node::redis::server::transfer::Evictions;
 use crate::node::redis::{jobs, pubsub};
@@ -46,28 +50,58 @@ pub fn start(
     channels: Sender<ControlRequest>,
 ) -> Result<(), StartError> {
     let (cores, (sender, questions)) = (keyspace.cores.clone(), bounded(FACTS_QUESTIONS_MAX));
+    let ring = facts.published.clone();
     start_thread("pbcache-tell", move || questions.iter().for_each(|question| answer(&facts, &keyspace, &question)))?;
+    let mut remote = RemoteSubscribers::new(cores.shared.services.scripts.subscribers.clone());
     start_thread("pbcache-hear", move || {
-        for request in requests {
-            if let Some(Request::Publish(batch)) = Request::decode(request.verb, &request.value) {
-                hear(&cores, &channels, &request, batch);
-            } else if let Err(full) = sender.try_send(request) {
-                reply(&cores, &full.into_inner(), ToldCode::Refused, BUSY.into());
+        while let Some(request) = receive(&requests, &mut remote) {
+            let text = match Request::decode(request.verb, &request.value) {
+                Some(Request::Publish(batch)) => hear(&cores, &channels, &request, batch),
+                // Cluster clients add up the counts of all nodes, and the messages of a standalone node reach no other.
+                Some(Request::Subscribers(_)) if cores.shared.databases.is_cluster() || ring.view().is_none() => Err(UNKNOWN),
+                Some(Request::Subscribers(batch)) => remote.hear(batch, Instant::now()).ok_or(UNKNOWN),
+                Some(Request::EventClasses(line)) => events::hear(&cores, line).map(|()| "").ok_or(UNKNOWN),
+                _ => {
+                    if let Err(full) = sender.try_send(request) {
+                        reply(&cores, &full.into_inner(), ToldCode::Refused, BUSY.into());
+                    }
+                    continue;
+                }
+            };
+            match text {
+                Ok(text) => reply(&cores, &request, ToldCode::Text, text.into()),
+                Err(why) => reply(&cores, &request, ToldCode::Refused, why.into()),
             }
         }
     })
 }
 
+/// Waits for the next request, and meanwhile forgets the subscribers of silent nodes.
+fn receive(requests: &Receiver<MembersRequest>, remote: &mut RemoteSubscribers) -> Option<MembersRequest> {
+    while let Some(expiry) = remote.expire(Instant::now()) {
+        match requests.recv_deadline(expiry) {
+            Err(RecvTimeoutError::Timeout) => {}
+            result => return result.ok(),
+        }
+    }
+    requests.recv().ok()
+}
+
 /// Passes the messages that another node has published to the pub/sub thread.
-fn hear(cores: &Cores, channels: &Sender<ControlRequest>, request: &MembersRequest, batch: &[u8]) {
+fn hear(
+    cores: &Cores,
+    channels: &Sender<ControlRequest>,
+    request: &MembersRequest,
+    batch: &[u8],
+) -> Result<&'static str, &'static str> {
     let (queue, ticket) = (&cores.shared.services.channels, Ticket::NOBODY);
     if queue.is_full() {
-        return reply(cores, request, ToldCode::Refused, BUSY.into());
+        return Err(BUSY);
     }
     for heard in pubsub::heard(batch) {
         queue.send(channels, ControlRequest::internal(request.core, ticket, OwnedControl::Channels(heard)));
     }
-    reply(cores, request, ToldCode::Text, Vec::new());
+    Ok("")
 }
 
 fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
@@ -109,7 +143,8 @@ fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<V
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, lines).map(|()| Vec::new())
         }
         Request::ScanKeys(look) => json(&keyspace.look_here(&serde_json::from_slice(look).map_err(|error| error.to_string())?)),
-        Request::ReplicaInfo(_) | Request::CompareTables(_) | Request::Order(_) | Request::Publish(_) => Err(UNKNOWN.into()),
+        Request::ReplicaInfo(_) | Request::CompareTables(_) | Request::Order(_) => Err(UNKNOWN.into()),
+        Request::Publish(_) | Request::Subscribers(_) | Request::EventClasses(_) => Err(UNKNOWN.into()),
     }
 }
 

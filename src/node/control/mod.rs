@@ -77,6 +77,12 @@ impl Cores {
         self.send(0, ToCore::Run(Box::new(order)));
     }
 
+    /// Makes the pub/sub thread look at the view, as it does after each request, so that new members learn this node's subscribers.
+    pub(in crate::node) fn wake_channels(&self) {
+        // This request names no client, so it has no other effect.
+        self.tell_channels(ChannelRequest::Untrack);
+    }
+
     /// Runs `question` on one core.
     pub fn ask_one<T: Send + 'static>(&self, core: usize, question: impl FnOnce(&mut Core) -> T + Send + 'static) -> Option<T> {
         patiently(&self.start(core, boxed(question))).map(unboxed)

@@ -14,13 +14,22 @@ use crate::protocol::Protocols;
 use crate::runtime::shared::services::SentinelOptions;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] =
-    &["redis_cluster", "redis_config", "redis_sentinel", "redis_sentinel_port", "collection_memory", "ignore_redis_files"];
+pub(super) const NAMES: &[&str] = &[
+    "redis_cluster",
+    "redis_config",
+    "redis_events",
+    "redis_sentinel",
+    "redis_sentinel_port",
+    "collection_memory",
+    "ignore_redis_files",
+];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedisOptions {
     /// `--redis_cluster even`.
     pub is_cluster: bool,
+    /// `--redis_events ring`.
+    pub has_ring_events: bool,
     /// `--redis_config`: names and values in their order. The start checks them as `CONFIG SET` does.
     pub settings: Vec<(String, String)>,
     pub sentinel: Option<SentinelOptions>,
@@ -86,6 +95,7 @@ impl RedisOptions {
         }
         let redis = Self {
             is_cluster,
+            has_ring_events: values.number("redis_events") == 1,
             settings,
             sentinel: sentinel(values, options, has_port)?,
             collection_percent: values.text("collection_memory").map(|_| values.number("collection_memory") as u8),
@@ -103,8 +113,9 @@ impl RedisOptions {
     }
 
     /// The options with their values, for `stats settings`.
-    pub(super) fn settings(&self) -> [(&'static str, String); 2] {
+    pub(super) fn settings(&self) -> [(&'static str, String); 3] {
         [
+            ("redis_events", if self.has_ring_events { "ring" } else { "node" }.into()),
             ("collection_memory", self.collection_percent.map_or(COLLECTION_PERCENT.into(), |percent| percent.to_string())),
             ("ignore_redis_files", if self.ignores_files { "yes" } else { "no" }.into()),
         ]

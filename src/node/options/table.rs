@@ -497,6 +497,9 @@ pub const ROWS: &[Row] = &[
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
         .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),
+    row(PROTOCOL, "redis_events", One("SCOPE"), "node")
+        .bounds(Words(&["node", "ring"]))
+        .doc("Which subscribers get a node's keyspace events: its own, or those of the whole ring. With `ring`, CONFIG SET notify-keyspace-events reaches all nodes too. Give all nodes the same value."),
     row(PROTOCOL, "redis_sentinel", One("NAME"), "")
         .bounds(Form("up to 255 letters, digits and signs, without spaces or commas: mymaster"))
         .doc("Answer clients of Redis Sentinel that ask for the master of this name. They are sent to one ready node, and to another when it fails."),

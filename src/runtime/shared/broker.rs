@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,6 +53,19 @@ struct Mailbox {
 /// The subscribers, by kind and by channel name or pattern.
 #[derive(Default)]
 pub(crate) struct Listeners([HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>; ChannelKind::COUNT]);
+
+/// A channel or pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Topic {
+    pub kind: ChannelKind,
+    pub name: Arc<[u8]>,
+}
+
+impl Hash for Topic {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.kind as u8, &self.name).hash(hasher);
+    }
+}
 
 /// A message before it is addressed.
 pub(crate) struct Publication {
@@ -112,6 +126,21 @@ impl Broker {
         if listens { listeners.insert(kind, name, client) } else { listeners.remove(kind, &name, client) }
     }
 
+    /// The topics that have a subscriber.
+    pub fn topics(&self) -> Vec<Topic> {
+        let listeners = &lock(&self.state).listeners;
+        let of_kind = |kind: ChannelKind| listeners.0[kind as usize].keys().map(move |name| Topic { kind, name: name.clone() });
+        ChannelKind::ALL.into_iter().flat_map(of_kind).collect()
+    }
+
+    pub fn has_topics(&self) -> bool {
+        lock(&self.state).listeners.0.iter().any(|names| !names.is_empty())
+    }
+
+    pub fn subscribers_count(&self, topic: &Topic) -> usize {
+        lock(&self.state).listeners.0[topic.kind as usize].get(&topic.name).map_or(0, BTreeSet::len)
+    }
+
     pub fn set_classes(&self, classes: Vec<u8>) {
         lock(&self.state).classes = classes;
     }
@@ -127,20 +156,20 @@ impl Broker {
         self.post(listeners, publication, &mut lock(&self.state).mailboxes, to_wake)
     }
 
-    /// Publishes the change of a key (*Redis keyspace notifications*).
-    pub fn notify(&self, event: &Event, to_wake: &mut Vec<ShardId>) {
+    /// Publishes the change of a key (*Redis keyspace notifications*), and returns its messages.
+    pub fn notify(&self, event: &Event, to_wake: &mut Vec<ShardId>) -> [Option<Publication>; 2] {
         let State { listeners, classes, mailboxes } = &mut *lock(&self.state);
         let [is_wanted, by_key, by_event] = [event.class, b'K', b'E'].map(|class| classes.contains(&class));
         let mut post = |kind: &str, subject: &[u8], message: &[u8]| {
             let channel = [format!("__{kind}@{}__:", event.database).as_bytes(), subject].concat().into();
-            self.post(listeners, &Publication { is_sharded: false, channel, message: message.into() }, mailboxes, to_wake);
+            let publication = Publication { is_sharded: false, channel, message: message.into() };
+            self.post(listeners, &publication, mailboxes, to_wake);
+            publication
         };
-        if is_wanted && by_key {
-            post("keyspace", &event.key, event.name.as_bytes());
-        }
-        if is_wanted && by_event {
-            post("keyevent", event.name.as_bytes(), &event.key);
-        }
+        [
+            (is_wanted && by_key).then(|| post("keyspace", &event.key, event.name.as_bytes())),
+            (is_wanted && by_event).then(|| post("keyevent", event.name.as_bytes(), &event.key)),
+        ]
     }
 
     fn post(

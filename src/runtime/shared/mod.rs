@@ -29,7 +29,7 @@ mod event_order;
 mod hash_filter;
 pub(super) mod monitors;
 pub(crate) mod outages;
-mod pubsub_queue;
+pub(crate) mod pubsub_queue;
 pub(crate) mod refusals;
 pub(crate) mod requests;
 pub(crate) mod sequencer_faults;

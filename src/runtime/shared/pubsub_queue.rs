@@ -14,9 +14,9 @@
 //! Lives here: this choice, the bound, and the statistics of that thread. Not here: the thread (`node::redis::pubsub`), the wait for
 //! earlier writes (`event_order`).
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::Sender;
 
@@ -43,6 +43,26 @@ pub(crate) struct ChannelQueue {
     /// Messages that another node did not confirm; one for each such node.
     pub forwards_dropped: AtomicU64,
     pub monitors: Arc<Monitors>,
+    pub events: EventSetting,
+}
+
+/// `notify-keyspace-events` and `--redis_events`.
+#[derive(Debug, Default)]
+pub(crate) struct EventSetting {
+    pub is_ring_wide: AtomicBool,
+    /// The settings of the start are in effect, so a change comes from a client.
+    pub has_started: AtomicBool,
+    pub classes: Mutex<StampedClasses>,
+    /// Held while the cores are told a change, so that they end with the latest one.
+    pub change: Mutex<()>,
+}
+
+/// Of two, the greater one wins in a ring.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StampedClasses {
+    /// The Unix time of the change; 0 for one of this node alone.
+    pub stamp_ms: u64,
+    pub value: String,
 }
 
 impl ChannelQueue {
@@ -138,7 +158,7 @@ impl Shared {
                 for event in events {
                     match Publication::of_event(event) {
                         Some(publication) => _ = broker.publish(&publication, &mut to_wake),
-                        None => broker.notify(event, &mut to_wake),
+                        None => _ = broker.notify(event, &mut to_wake),
                     }
                 }
                 to_wake.into_iter().for_each(|core| self.cores[usize::from(core.0)].ring_doorbell());

@@ -36,11 +36,12 @@ fn info(ring: &Ring, node: usize, name: &str) -> String {
 fn a_silent_node_costs_the_others_no_message() {
     let ring = Ring::start(3, &["--cores", "1"]);
     let (mut publisher, mut subscriber) = (ring.connect(0), subscriber(&ring, 2));
+    until(|| Redis::connect(&ring.id(0)).ask("PUBSUB NUMSUB news") == "news 1");
     ring.signal(1, libc::SIGSTOP);
     for first in (0..20_000).step_by(1000) {
         let requests: Vec<String> = (first..first + 1000).map(|number| format!("PUBLISH news {number}\r\n")).collect();
         publisher.send(requests.concat().as_bytes());
-        assert_eq!(publisher.read_bytes(4000), b":0\r\n".repeat(1000));
+        assert_eq!(publisher.read_bytes(4000), b":1\r\n".repeat(1000));
     }
     (0..20_000).for_each(|number| assert_eq!(next_message(&mut subscriber), number.to_string()));
     until(|| info(&ring, 0, "pubsub_forwards_dropped") == "20000");
@@ -78,7 +79,7 @@ fn a_restarted_node_hears_the_first_message() {
     let mut ring = Ring::start(2, &["--cores", "1"]);
     for message in ["before", "after"] {
         let mut subscriber = subscriber(&ring, 1);
-        assert_eq!(ring.connect(0).line(&format!("PUBLISH news {message}\r\n")), ":0");
+        assert!(ring.connect(0).line(&format!("PUBLISH news {message}\r\n")).starts_with(':'));
         assert_eq!(next_message(&mut subscriber), message);
         ring.kill(1);
         ring.restart(1);
@@ -96,7 +97,8 @@ fn every_node_hears_a_message_once_after_a_node_has_joined_in_front() {
     }
     let mut subscribers = [0, 1, 2].map(|node| subscriber(&ring, node));
     for node in 0..3 {
-        assert_eq!(ring.connect(node).line(&format!("PUBLISH news {node}\r\n")), ":1");
+        until(|| Redis::connect(&ring.id(node)).ask("PUBSUB NUMSUB news") == "news 3");
+        assert_eq!(ring.connect(node).line(&format!("PUBLISH news {node}\r\n")), ":3");
         subscribers.iter_mut().for_each(|subscriber| assert_eq!(next_message(subscriber), node.to_string()));
     }
 }

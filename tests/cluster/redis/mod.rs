@@ -7,6 +7,7 @@ mod fields;
 mod long_keys;
 mod moves;
 pub(crate) mod msets;
+mod one_address;
 mod scripts;
 mod sentinel;
 mod slots;

@@ -26,6 +26,10 @@ pub(crate) enum Request<'a> {
     ReplicaInfo(&'a [u8]),
     /// A batch of published messages (`redis::pubsub`).
     Publish(&'a [u8]),
+    /// Counts of the sender's subscribers (`redis::pubsub::announcer`). Release 0.10.21 and earlier refuse it.
+    Subscribers(&'a [u8]),
+    /// The ring's `notify-keyspace-events` (`config::events`). Release 0.10.21 and earlier refuse it.
+    EventClasses(&'a [u8]),
     /// Syncs the log of every core, for `WAITAOF`.
     SyncLog,
     /// The node's host and ports for Redis cluster clients, in JSON.
@@ -71,6 +75,8 @@ impl<'a> Request<'a> {
             Self::Report => plain(MemberVerb::Facts, b""),
             Self::ReplicaInfo(key) => plain(MemberVerb::Copy, key),
             Self::Publish(batch) => plain(MemberVerb::Messages, batch),
+            Self::Subscribers(batch) => named(SUBSCRIBERS, batch),
+            Self::EventClasses(line) => named(EVENT_CLASSES, line),
             Self::SyncLog => plain(MemberVerb::Keys, SYNC_LOG),
             Self::ClusterCard => plain(MemberVerb::Keys, CLUSTER_CARD),
             Self::SentinelCard => plain(MemberVerb::Keys, SENTINEL_CARD),
@@ -108,6 +114,8 @@ impl<'a> Request<'a> {
                 EVICTIONS => Self::Evictions,
                 SYSTEM_CLOCK => Self::SystemClock,
                 _ if bytes.starts_with(CHANGE_USERS) => Self::ChangeUsers(&bytes[CHANGE_USERS.len()..]),
+                _ if bytes.starts_with(SUBSCRIBERS) => Self::Subscribers(&bytes[SUBSCRIBERS.len()..]),
+                _ if bytes.starts_with(EVENT_CLASSES) => Self::EventClasses(&bytes[EVENT_CLASSES.len()..]),
                 _ => Self::ScanKeys(bytes),
             },
         })
@@ -126,6 +134,8 @@ const FOLDER_MARKS: &[u8] = b"marks of folders 1";
 const EVICTIONS: &[u8] = b"evictions 1";
 const SYSTEM_CLOCK: &[u8] = b"system clock 1";
 const CHANGE_USERS: &[u8] = b"users 1\n";
+const SUBSCRIBERS: &[u8] = b"subscribers 1\n";
+const EVENT_CLASSES: &[u8] = b"event classes 1\n";
 
 #[cfg(test)]
 mod tests {
@@ -149,6 +159,8 @@ mod tests {
         check(Request::Report, 16, b"");
         check(Request::ReplicaInfo(b"note"), 17, b"note");
         check(Request::Publish(b"batch"), 18, b"batch");
+        check(Request::Subscribers(b"batch"), 19, b"subscribers 1\nbatch");
+        check(Request::EventClasses(b"17 xE"), 19, b"event classes 1\n17 xE");
         check(Request::SyncLog, 19, b"sync");
         check(Request::ClusterCard, 19, b"redis cluster card");
         check(Request::SentinelCard, 19, b"redis sentinel card");

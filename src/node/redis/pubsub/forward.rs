@@ -1,4 +1,4 @@
-//! Forwards published messages to the other nodes of a ring.
+//! Forwards published messages to the other nodes of a ring, and between them this node's subscribers and the ring's event classes.
 //!
 //! ```text
 //!   pub/sub thread --+--> queue --> thread --> kept connection --> node A       a batch is the messages that were queued
@@ -14,15 +14,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, at, bounded, never, select, unbounded};
 
+use super::announcer::{Announcer, Changed, RENEWAL};
 use crate::cluster::view::View;
 use crate::node::control::rpc::{self, Connection, PeerReply, Request, RpcClient};
+use crate::node::redis::server::config::events;
 use crate::node::ring::members::RingState;
 use crate::node::start::start_thread;
 use crate::runtime::shared::Shared;
+use crate::runtime::shared::broker::Topic;
+use crate::sync::lock;
 
 /// The queues to all other nodes.
 pub(super) struct Forwarder {
@@ -39,10 +43,13 @@ pub(super) struct Forwarder {
 struct Queue {
     sender: Sender<Arc<[u8]>>,
     bytes: Arc<AtomicUsize>,
+    changed: Changed,
+    /// Wakes the thread without a message.
+    doorbell: Sender<()>,
 }
 
 impl Forwarder {
-    /// Starts no thread before the first message.
+    /// Starts no thread before the first message or subscriber.
     pub fn new(client: RpcClient, published: Arc<RingState>, shared: Arc<Shared>) -> Self {
         Self { client, published, shared, view: None, queues: HashMap::new() }
     }
@@ -53,9 +60,9 @@ impl Forwarder {
 
     /// Queues a message for every other node. Never waits.
     pub fn send(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
-        let Some(view) = self.published.view() else { return };
-        if !self.view.as_ref().is_some_and(|known| Arc::ptr_eq(known, &view)) {
-            self.follow(view);
+        self.follow();
+        if self.queues.is_empty() {
+            return;
         }
         let mut encoded = Vec::new();
         super::put(is_sharded, channel, message, &mut encoded);
@@ -70,11 +77,36 @@ impl Forwarder {
         }
     }
 
-    /// Keeps a queue for each other node of a view. A thread that cannot be started is tried again with the next message.
-    fn follow(&mut self, view: Arc<View>) {
+    /// Has the count of a topic sent to every other node. Never waits.
+    pub fn announce(&mut self, topic: &Topic) {
+        if !self.shared.databases.is_cluster() {
+            self.follow();
+            self.queues.values().for_each(|queue| _ = lock(&queue.changed).insert(topic.clone()));
+            self.wake_all();
+        }
+    }
+
+    pub fn wake_all(&self) {
+        self.queues.values().for_each(|queue| _ = queue.doorbell.try_send(()));
+    }
+
+    /// Follows a new view, if this node has something to tell without a message.
+    pub fn keep_up(&mut self) {
+        let services = &self.shared.services;
+        let has_subscribers = services.scripts.subscribers.has_any() && !self.shared.databases.is_cluster();
+        if !self.queues.is_empty() || has_subscribers || lock(&services.channels.events.classes).stamp_ms > 0 {
+            self.follow();
+        }
+    }
+
+    /// Keeps a queue for each other node of the view. A thread that cannot be started is tried again with the next request.
+    fn follow(&mut self) {
+        let is_new = |view: &Arc<View>| !self.view.as_ref().is_some_and(|known| Arc::ptr_eq(known, view));
+        let Some(view) = self.published.view().filter(is_new) else { return };
+        let own_address = view.nodes.iter().find(|node| node.peer == view.me).map_or("", |node| &node.entry.address);
         let (mut before, mut is_complete) = (std::mem::take(&mut self.queues), true);
         for address in rpc::other_addresses(&view) {
-            if let Some(queue) = before.remove(address).or_else(|| self.start(address)) {
+            if let Some(queue) = before.remove(address).or_else(|| self.start(own_address, address)) {
                 self.queues.insert(address.clone(), queue);
             } else {
                 self.shared.services.channels.forwards_dropped.fetch_add(1, Relaxed);
@@ -84,11 +116,21 @@ impl Forwarder {
         self.view = is_complete.then_some(view);
     }
 
-    fn start(&self, address: &str) -> Option<Queue> {
-        let (sender, messages) = unbounded();
-        let queue = Queue { sender, bytes: Arc::default() };
-        let (client, shared, queued_bytes) = (self.client.clone(), self.shared.clone(), queue.bytes.clone());
-        let worker = Worker { client, shared, address: address.into(), messages, queued_bytes, connection: None };
+    fn start(&self, own_address: &str, address: &str) -> Option<Queue> {
+        let ((sender, messages), (doorbell, rings)) = (unbounded(), bounded(1));
+        let queue = Queue { sender, bytes: Arc::default(), changed: Changed::default(), doorbell };
+        let worker = Worker {
+            client: self.client.clone(),
+            shared: self.shared.clone(),
+            address: address.into(),
+            messages,
+            queued_bytes: queue.bytes.clone(),
+            rings,
+            announcer: (!self.shared.databases.is_cluster()).then(|| Announcer::new(own_address.into(), queue.changed.clone())),
+            classes_due: None,
+            connection: None,
+            last_call: Instant::now(),
+        };
         start_thread("pbcache-forward", move || worker.run()).ok().map(|()| queue)
     }
 }
@@ -100,39 +142,76 @@ struct Worker {
     address: String,
     messages: Receiver<Arc<[u8]>>,
     queued_bytes: Arc<AtomicUsize>,
+    rings: Receiver<()>,
+    /// `None` on a node of cluster clients, which add up the counts of all nodes themselves.
+    announcer: Option<Announcer>,
+    /// The time to repeat the ring's event classes, once there are any.
+    classes_due: Option<Instant>,
     connection: Option<Connection>,
+    last_call: Instant,
 }
 
 impl Worker {
+    /// Ends when the target node has left the ring.
     fn run(mut self) {
-        while let Some(first) = self.wait() {
-            let (mut batch, mut count) = (first.to_vec(), 1);
-            while batch.len() < BATCH_BYTES
-                && let Ok(message) = self.messages.try_recv()
-            {
-                batch.extend_from_slice(&message);
-                count += 1;
+        loop {
+            self.announce();
+            let idle_end = self.connection.as_ref().map(|_| self.last_call + IDLE_MAX);
+            let due =
+                [self.announcer.as_ref().and_then(Announcer::due), self.classes_due, idle_end].into_iter().flatten().min();
+            select! {
+                recv(self.messages) -> first => match first {
+                    Ok(first) => self.forward(&first),
+                    Err(_) => return,
+                },
+                recv(self.rings) -> _ => {}
+                recv(due.map_or_else(never, at)) -> _ => {}
             }
-            self.queued_bytes.fetch_sub(batch.len() + count * ENTRY_BYTES, Relaxed);
-            let older_count = self.messages.len();
-            if let Err(why) = self.deliver(&batch) {
-                log::debug!("messages for {} are lost: {why}", self.address);
-                // Drop the messages from before this attempt too: a node that returns must not get stale ones.
-                for message in self.messages.try_iter().take(older_count) {
-                    self.queued_bytes.fetch_sub(message.len() + ENTRY_BYTES, Relaxed);
-                }
-                self.shared.services.channels.forwards_dropped.fetch_add((count + older_count) as u64, Relaxed);
-                std::thread::sleep(RETRY_PAUSE);
+            if self.last_call.elapsed() >= IDLE_MAX {
+                self.connection = None;
             }
         }
     }
 
-    /// Waits for the next message; `None` when the target node has left the ring.
-    fn wait(&mut self) -> Option<Arc<[u8]>> {
-        self.messages.recv_timeout(IDLE_MAX).ok().or_else(|| {
-            self.connection = None;
-            self.messages.recv().ok()
-        })
+    fn announce(&mut self) {
+        let (queue, now) = (&self.shared.services.channels, Instant::now());
+        let mut call = |request: Request<'_>| {
+            let reply = self.client.call_over(&mut self.connection, &self.address, request).ok();
+            self.last_call = Instant::now();
+            reply
+        };
+        if let Some(announcer) = &mut self.announcer {
+            announcer.advance(&queue.broker, now, |batch| call(Request::Subscribers(batch)));
+        }
+        if self.classes_due.is_none_or(|due| due <= now)
+            && let Some(line) = events::line(&queue.events)
+        {
+            call(Request::EventClasses(line.as_bytes()));
+            self.classes_due = Some(Instant::now() + RENEWAL);
+        }
+    }
+
+    /// Sends a message, and those behind it as far as a batch takes them.
+    fn forward(&mut self, first: &[u8]) {
+        let (mut batch, mut count) = (first.to_vec(), 1);
+        while batch.len() < BATCH_BYTES
+            && let Ok(message) = self.messages.try_recv()
+        {
+            batch.extend_from_slice(&message);
+            count += 1;
+        }
+        self.queued_bytes.fetch_sub(batch.len() + count * ENTRY_BYTES, Relaxed);
+        let older_count = self.messages.len();
+        if let Err(why) = self.deliver(&batch) {
+            log::debug!("messages for {} are lost: {why}", self.address);
+            // Drop the messages from before this attempt too: a node that returns must not get stale ones.
+            for message in self.messages.try_iter().take(older_count) {
+                self.queued_bytes.fetch_sub(message.len() + ENTRY_BYTES, Relaxed);
+            }
+            self.shared.services.channels.forwards_dropped.fetch_add((count + older_count) as u64, Relaxed);
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        self.last_call = Instant::now();
     }
 
     fn deliver(&mut self, batch: &[u8]) -> Result<(), String> {

@@ -6,32 +6,36 @@
 //!                                     --> the other nodes, in batches (`forward`) --> their pub/sub threads
 //! ```
 //!
-//! Messages from another node arrive in the order in which that node published them. `PUBLISH` counts only the subscribers on its own
-//! node, as in a Redis cluster.
+//! Messages from another node arrive in the order in which that node published them. `PUBLISH` also counts the subscribers that
+//! other nodes have announced (`announcer`, `remote`).
 //!
 //! Lives here: the thread. Not here: the table of subscribers (`runtime::shared::broker`), which requests come here
 //! (`runtime::shared::pubsub_queue`), the format of replies.
 
+mod announcer;
 mod forward;
 mod inbox;
+mod remote;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crossbeam_channel::Receiver;
 
 use self::forward::Forwarder;
 use self::inbox::Inbox;
+pub(in crate::node) use self::remote::RemoteSubscribers;
 use super::tracking::Trackers;
 use crate::call::{Answer, Event, Protocol, monitor};
 use crate::node::control::Cores;
 use crate::node::control::rpc::{Caller, RpcClient};
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
-use crate::routing::{ShardId, Ticket};
+use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::connection;
 use crate::runtime::connection::redis::pubsub::UNSUBSCRIBE;
 use crate::runtime::core::{Core, ToCore};
-use crate::runtime::shared::broker::{Publication, Push};
+use crate::runtime::shared::broker::{Publication, Push, Topic};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 
 /// Size at which the buffered lines of `MONITOR` are delivered even though more requests wait.
@@ -70,6 +74,7 @@ pub fn start(
             let OwnedControl::Channels(request) = control else { continue };
             shared.services.channels.take(request, |request| channels.handle(core, ticket, request));
             channels.to_wake.drain(..).for_each(|core| shared.cores[usize::from(core.0)].ring_doorbell());
+            channels.forwarder.iter_mut().for_each(Forwarder::keep_up);
             if channels.inbox.is_empty() || channels.lines.len() >= LINES_BYTES {
                 channels.deliver_lines();
             }
@@ -82,14 +87,17 @@ impl Channels {
     fn handle(&mut self, core: ShardId, ticket: Ticket, request: ChannelRequest) {
         let (client, broker) = ((core, ticket.connection, ticket.generation), &self.cores.shared.services.channels.broker);
         match request {
-            ChannelRequest::Listen { kind, name } => broker.change(kind, name, client, true),
-            ChannelRequest::Ignore { kind, name } => broker.change(kind, name, client, false),
+            ChannelRequest::Listen { kind, name } => self.change(Topic { kind, name }, client, true),
+            ChannelRequest::Ignore { kind, name } => self.change(Topic { kind, name }, client, false),
             ChannelRequest::Publish { is_sharded, channel, message, is_answered } => {
                 if let Some(forwarder) = &mut self.forwarder {
                     forwarder.send(is_sharded, &channel, &message);
                 }
-                let count = self.publish(&Publication { is_sharded, channel, message });
+                let publication = Publication { is_sharded, channel, message };
+                let local_count = self.publish(&publication);
                 if is_answered {
+                    let subscribers = &self.cores.shared.services.scripts.subscribers;
+                    let count = local_count + subscribers.remote_receivers_count(&publication.channel, is_sharded);
                     let mut bytes = Vec::new();
                     Answer::new(&mut bytes, Protocol::Resp2).integer(count as i64);
                     self.cores.send(core.0.into(), ToCore::Reply { ticket, bytes });
@@ -99,7 +107,10 @@ impl Channels {
                 _ = self.publish(&Publication { is_sharded, channel, message })
             }
             ChannelRequest::Events { events } => events.iter().for_each(|event| self.tell_event(core, event)),
-            ChannelRequest::Notify { classes } => broker.set_classes(classes),
+            ChannelRequest::Notify { classes } => {
+                broker.set_classes(classes);
+                self.forwarder.iter().for_each(Forwarder::wake_all);
+            }
             ChannelRequest::Track { tracking } => self.trackers.add(client, ticket, *tracking),
             ChannelRequest::Untrack => self.trackers.remove(client),
             ChannelRequest::Changes { changes } => self.trackers.tell(changes),
@@ -119,6 +130,11 @@ impl Channels {
                 self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
             }
         }
+    }
+
+    fn change(&mut self, topic: Topic, client: Reader, listens: bool) {
+        self.cores.shared.services.channels.broker.change(topic.kind, topic.name.clone(), client, listens);
+        self.forwarder.iter_mut().for_each(|forwarder| forwarder.announce(&topic));
     }
 
     /// Queues a message for all its subscribers on this node, and returns their number.
@@ -156,33 +172,41 @@ impl Channels {
             // The timestamp is taken here, so that the lines of all cores have ascending times.
             return monitor::put(event, std::time::UNIX_EPOCH.elapsed().unwrap_or_default(), &mut self.lines);
         }
-        match Publication::of_event(event) {
-            Some(publication) => self.handle(core, Ticket::NOBODY, publication.into_request(false)),
-            None => self.cores.shared.services.channels.broker.notify(event, &mut self.to_wake),
+        if let Some(publication) = Publication::of_event(event) {
+            return self.handle(core, Ticket::NOBODY, publication.into_request(false));
+        }
+        let queue = &self.cores.shared.services.channels;
+        let publications = queue.broker.notify(event, &mut self.to_wake);
+        if let Some(forwarder) = self.forwarder.as_mut().filter(|_| queue.events.is_ring_wide.load(Relaxed)) {
+            publications.iter().flatten().for_each(|each| forwarder.send(false, &each.channel, &each.message));
         }
     }
 }
 
 fn put(is_sharded: bool, channel: &[u8], message: &[u8], bytes: &mut Vec<u8>) {
     bytes.push(is_sharded.into());
-    for part in [channel, message] {
-        bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(part);
-    }
+    put_part(channel, bytes);
+    put_part(message, bytes);
+}
+
+fn put_part(part: &[u8], bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
+    bytes.extend_from_slice(part);
+}
+
+fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *bytes = rest;
+    Some(part)
 }
 
 /// Decodes a batch of messages that another node has published. Stops at the first malformed one.
 pub fn heard(mut bytes: &[u8]) -> impl Iterator<Item = ChannelRequest> {
-    fn part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        *bytes = rest;
-        Some(part)
-    }
     std::iter::from_fn(move || {
         let (&is_sharded, rest) = bytes.split_first()?;
         bytes = rest;
-        let (channel, message) = (part(&mut bytes)?, part(&mut bytes)?);
+        let (channel, message) = (take_part(&mut bytes)?, take_part(&mut bytes)?);
         Some(ChannelRequest::Heard { is_sharded: is_sharded != 0, channel: channel.into(), message: message.into() })
     })
 }

@@ -10,6 +10,7 @@
 //! The words of errors are those of Redis 7.0, `config.c`.
 
 mod effects;
+pub(in crate::node) mod events;
 mod output;
 mod setting;
 mod table;
@@ -29,7 +30,7 @@ use crate::node::redis::{Done, RedisState, Refusal, SYNTAX};
 use crate::node::start::StartError;
 use crate::node::state::NodeState;
 use crate::runtime::connection::redis::identity::shown;
-use crate::runtime::shared::refusals::Refusals;
+use crate::runtime::shared::services::Services;
 use crate::types::glob;
 
 /// What `CONFIG SET` was told, by name.
@@ -155,8 +156,10 @@ fn check_directives(config: &options::Config) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Decides who is refused, before the cores listen: [`start`] comes when the first clients may be connected.
-pub(in crate::node) fn guard(config: &options::Config, refusals: &Refusals) {
+/// Decides who is refused and where events go, before the cores listen: [`start`] comes when the first clients may be connected.
+pub(in crate::node) fn guard(config: &options::Config, services: &Services) {
+    services.channels.events.is_ring_wide.store(config.redis.has_ring_events, Relaxed);
+    let refusals = &services.refusals;
     let protected = config.redis.all_settings().filter(|(name, _)| name == "protected-mode").last();
     refusals.is_protected.store(protected.is_some_and(|(_, value)| value.eq_ignore_ascii_case("yes")), Relaxed);
     refusals.expects_redis.store(config.redis.conf.is_on(), Relaxed);
@@ -175,7 +178,9 @@ pub(in crate::node) fn start(
     settings.iter().filter(|(name, _)| table::find(name.as_bytes()).is_some()).try_for_each(|(name, text)| {
         let refused = |line: Refusal| refused_at_start(name, line.split_once(" - ").unwrap_or_default().1);
         set(node, redis, &[name.as_bytes(), text.as_bytes()]).map_err(refused)
-    })
+    })?;
+    node.cores.shared.services.channels.events.has_started.store(true, Relaxed);
+    Ok(())
 }
 
 fn refused_at_start(name: &str, why: &str) -> StartError {

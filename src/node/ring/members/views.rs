@@ -75,6 +75,7 @@ fn begin_ring(members: &mut Members) {
 /// Tells the threads beside the cores.
 fn set(members: &Members, view: &Arc<View>) {
     members.published.set(view);
+    members.cores.wake_channels();
     members.cores.shared.services.ordered.get().inspect(|ordered| ordered.set_view(view.clone()));
 }
 

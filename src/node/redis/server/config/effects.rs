@@ -7,7 +7,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::table::POLICIES;
-use super::values::CLASSES;
 use crate::engine::Victims;
 use crate::node::options::Options;
 use crate::node::redis::server::cluster::topology;
@@ -101,21 +100,6 @@ pub(super) fn check_host(_: &Options, value: &str) -> Result<(), &'static str> {
 
 pub(super) fn settings(node: &NodeState) -> &Settings {
     &node.cores.shared.services.settings
-}
-
-pub(super) fn notify(node: &mut NodeState, value: &str) {
-    let classes = value.replace('A', CLASSES).into_bytes();
-    let listens = classes.contains(&b'K') || classes.contains(&b'E');
-    let reaps = listens && classes.contains(&b'x');
-    let tells_new_keys = listens && classes.contains(&b'n');
-    node.cores.shared.services.wants_events.store(listens, Relaxed);
-    node.cores.shared.services.wants_new_keys.store(tells_new_keys, Relaxed);
-    // The classes go first: `tell_all` then waits until they are queued, so no later event reaches the pub/sub thread before them.
-    node.cores.tell_channels(ChannelRequest::Notify { classes: classes.clone() });
-    node.cores.tell_all(move |core| {
-        core.context.shard.engine.listen(listens, reaps);
-        core.context.shard.engine.listen_to_classes(&classes);
-    });
 }
 
 pub(super) fn slow_threshold(node: &NodeState, _: u8) -> String {

@@ -9,9 +9,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::effects::{self, settings};
-use super::output;
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
+use super::{events, output};
 use crate::node::redis::server::{disk, slow};
 use crate::node::state::NodeState;
 use crate::node::users;
@@ -100,7 +100,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("min-replicas-to-write", SMALL_COUNT, "0").also("min-slaves-to-write")
         .check(|_, value| effects::only("0", value, "no write is refused for want of copies; choose their number with --redundancy and --ack")),
     remembered("no-appendfsync-on-rewrite", Switch, "no"),
-    remembered("notify-keyspace-events", Events, "").set(effects::notify),
+    live("notify-keyspace-events", Events, events::get).set(events::set),
     live("port", Nothing, |node, _| node.options.redis_port.unwrap_or(node.options.port).to_string()).instead("--port or --redis_port"),
     remembered("protected-mode", Switch, "no")
         .set(|node, value| node.cores.shared.services.refusals.is_protected.store(value == "yes", Relaxed)),
