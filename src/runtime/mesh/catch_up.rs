@@ -7,7 +7,8 @@
 //! A core that lacks a CPU, or runs a long command, leaves its sockets unread while the others go on. That matters where a client does not
 //! wait for its answer: Celery sends `SUBSCRIBE`, queues a task on another connection, and would miss the message of its end.
 //!
-//! A core that sleeps in its driver is not asked: any input would have woken it.
+//! A core that sleeps in its driver is not asked: any input would have woken it. A connection that waits to be accepted counts as input,
+//! so a core that is asked keeps the connections that it accepts, and reads them before it answers.
 //!
 //! Lives here: the question and its answer. Not here: which commands wait (`connection::redis::pubsub::publish`), and which messages
 //! of a ring (`node::redis::pubsub::inbox`).
@@ -58,6 +59,17 @@ struct Poll {
     start_ns: u64,
     /// Turns after which each socket has had its turn, even if new input keeps all of them full.
     turns_left: usize,
+    new_sockets: NewSockets,
+}
+
+/// The sockets that a core has taken over during a poll.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NewSockets {
+    None,
+    /// Their first receives are submitted after this turn.
+    Unread,
+    /// They have had a turn. Later ones came after the question, and do not prolong the poll.
+    Read,
 }
 
 impl CatchUp {
@@ -111,10 +123,21 @@ impl CatchUp {
         self.poll.is_some() || !self.marks[self.own].askers.is_empty()
     }
 
+    /// Notes that the core has taken over a socket.
+    pub fn note_new_socket(&mut self) {
+        if let Some(poll) = self.poll.as_mut().filter(|poll| poll.new_sockets == NewSockets::None) {
+            poll.new_sockets = NewSockets::Unread;
+        }
+    }
+
     /// Answers the cores that asked before this turn's input was collected, and notes those that have asked since. A turn with many
     /// completions may have left sockets unread, so the answer waits for a shorter one.
     #[cold]
     pub fn end_turn(&mut self, completions_count: usize, shared: &Shared, to_wake: &mut CoreSet) {
+        if let Some(poll) = self.poll.as_mut().filter(|poll| poll.new_sockets == NewSockets::Unread) {
+            poll.new_sockets = NewSockets::Read;
+            return;
+        }
         if let Some(poll) = self.poll.as_mut().filter(|poll| completions_count >= FULL_TURN_COUNT_MIN && poll.turns_left > 1) {
             poll.turns_left -= 1;
             return;
@@ -133,6 +156,7 @@ impl CatchUp {
             threads: std::mem::take(&mut self.threads),
             start_ns: shared.clock.ns(),
             turns_left: 1 + shared.cores[self.own].connections.load(Relaxed) as usize / FULL_TURN_SOCKETS_MIN,
+            new_sockets: NewSockets::None,
         });
     }
 }
@@ -160,9 +184,10 @@ impl WaitSignal {
     }
 }
 
-/// Whether a core may have unread input, and will read it soon. With `--io streams`, a turn polls no socket.
+/// Whether a core may have unread input, and will read it soon. With `--io streams`, a turn polls no socket. While the node stops, a core
+/// without connections may have ended.
 pub(crate) fn is_worth_asking(core: usize, shared: &Shared) -> bool {
-    shared.cores[core].connections.load(Relaxed) > 0
+    (shared.cores[core].connections.load(Relaxed) > 0 || shared.listening.load(Relaxed) as usize == shared.cores.len())
         && shared.services.has_event_loop()
         && !shared.services.scripts.runs.is_busy(core as u16)
 }

@@ -270,6 +270,11 @@ impl Mesh {
         self.catch_up.wait_signal()
     }
 
+    /// See [`CatchUp::note_new_socket`].
+    pub(super) fn note_new_socket(&mut self) {
+        self.catch_up.note_new_socket();
+    }
+
     /// See [`CatchUp::is_asked`].
     #[inline]
     pub(super) fn must_catch_up(&self) -> bool {

@@ -59,6 +59,23 @@ fn a_message_does_not_overtake_a_subscription_at_a_core_that_slept() {
     }
 }
 
+/// Symptom: a PUBLISH overtook the first request of a new connection. Cause: a core without connections was not asked, and one that was
+/// asked answered after the accept. Cure: every listening core is asked, and reads its new sockets first.
+#[test]
+#[ignore = "slow"]
+fn a_message_does_not_overtake_the_first_request_of_a_connection() {
+    for io in uring::usable(["pump", "epoll"]) {
+        let base = support::ports::free_ports(2);
+        let _server = Node::start(&["--cores", "2", "--io", io, "--shard_ports", &base.to_string()]);
+        let mut publisher = Redis::connect(&format!("127.0.0.1:{base}"));
+        for round in 0..1500 {
+            let mut subscriber = Redis::connect(&format!("127.0.0.1:{}", base + 1));
+            subscriber.send(&format!("SUBSCRIBE news{round}"));
+            assert_eq!(publisher.ask(&format!("PUBLISH news{round} m")), "1", "{io}, round {round}");
+        }
+    }
+}
+
 /// Symptom: a SET every 10 ms woke every core three times. Cause: each log ended each epoch. Cure: a log without changes skips it.
 #[test]
 #[ignore = "slow"]

@@ -103,7 +103,7 @@ impl Forwarder {
     fn follow(&mut self) {
         let is_new = |view: &Arc<View>| !self.view.as_ref().is_some_and(|known| Arc::ptr_eq(known, view));
         let Some(view) = self.published.view().filter(is_new) else { return };
-        let own_address = view.nodes.iter().find(|node| node.peer == view.me).map_or("", |node| &node.entry.address);
+        let own_address = view.node(view.me).map_or("", |node| &node.entry.address);
         let (mut before, mut is_complete) = (std::mem::take(&mut self.queues), true);
         for address in rpc::other_addresses(&view) {
             if let Some(queue) = before.remove(address).or_else(|| self.start(own_address, address)) {

@@ -67,7 +67,8 @@ impl Pump {
     fn choose_core(&self, fd: &OwnedFd, address: Option<SocketAddr>, listener: &Listener) -> ShardId {
         let own = self.core.id();
         let shared = self.core.shared();
-        if !listener.balanced || self.core.draining {
+        // Another core may have said already that it has read its input.
+        if !listener.balanced || self.core.draining || self.core.context.mesh.must_catch_up() {
             shared.cores[own.0 as usize].connections.fetch_add(1, Relaxed);
             return own;
         }

@@ -139,6 +139,7 @@ impl Pump {
         if let Some(drain) = &mut self.drain {
             drain.requests_end = self.core.context.at + limits::DRAIN_LISTEN_MS;
         }
+        self.core.context.mesh.note_new_socket();
         let Handover { fd, session, input, peer, identity, address, service } = handover;
         let has_input = !input.is_empty() || peer.as_ref().is_some_and(|peer| peer.has_pending());
         let id = self.core.open(Some(session), input, peer);
