@@ -16,7 +16,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::watchdog;
 
-const PORTS: Range<u16> = 25_000..32_000;
+/// The member files in `tests/data/formats/` name ports from 25,000 to 25,999, and their nodes call these at the start.
+const PORTS: Range<u16> = 26_000..32_000;
 
 /// A free port of 127.0.0.1.
 pub fn free_port() -> u16 {
