@@ -48,6 +48,8 @@ pub struct Progress {
     /// Links that were lost before they had given this core all, and when: others find out, and bring what is lacking. `None` for the link of a
     /// node that has lost its memory.
     lost: Vec<(Option<LinkId>, Monotonic)>,
+    /// When a core that had settled under this view first answered under a later one.
+    outdated_since: Option<Monotonic>,
 }
 
 impl Progress {
@@ -55,7 +57,7 @@ impl Progress {
     pub(super) fn on_view(&mut self, before: Arc<View>, operations: &mut Operations, at: Monotonic) {
         self.reports.fill(ReportFlags::NONE);
         self.gave_all.fill(false);
-        self.givers = None;
+        (self.givers, self.outdated_since) = (None, None);
         self.unsettled.extend(operations.coordinated());
         self.passed_on = operations.passed_on();
         // Of those with the same owners, one stands for all.
@@ -87,6 +89,20 @@ impl Progress {
         }
         self.reports[index] = flags;
         self.gave_all[index] |= flags.contains(ReportFlags::GAVE_ALL);
+    }
+
+    /// A core has answered under another view. Views only move on, so that is a later one if the core had this one.
+    pub(super) fn note_other_view(&mut self, link: LinkId, at: Monotonic) {
+        if self.says(link, ReportFlags::SETTLED) {
+            self.outdated_since.get_or_insert(at);
+        }
+    }
+
+    /// Whether this node may have left the ring for the others. They wait for the reports of members only, so they may coordinate its
+    /// keys already.
+    pub(super) fn may_have_left(&self, view: &View, at: Monotonic) -> bool {
+        self.outdated_since.is_some_and(|since| at < since + limits::VIEW_HOLD_MS_MAX)
+            && view.target.as_ref().is_some_and(|target| target.is_moving && !target.has(view.me))
     }
 
     /// A link is lost, and what came over it counts no more.

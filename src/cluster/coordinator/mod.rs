@@ -508,8 +508,10 @@ fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
 pub(super) fn on_found(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, frame: &Frame<'_>) -> Result<(), FrameError> {
     let is_authoritative = FoundFlags::AUTHORITATIVE.is_in(&frame.head) && turn.shares_view(&frame.head);
     let found = fetch::take_over(turn, node, frame)?;
+    let may_have_left = turn.cluster.progress.may_have_left(&turn.cluster.view, turn.at);
     let Some(op) = turn.cluster.operations.at(attempt) else { return Ok(()) };
     match found {
+        _ if may_have_left => op.scope = ReadScope::Nobody,
         Fetched::Here(version) => {
             let found = &mut op.write_state().found;
             found.push((node, version));

@@ -111,10 +111,14 @@ pub(in crate::cluster) fn is_current(turn: &mut Turn<'_>, hash: u64) -> bool {
         && !may_be_coordinated_elsewhere(turn, hash)
 }
 
-/// Whether another node coordinated this hash under the previous view, and has not yet reported that it has stopped.
+/// Whether another node coordinated this hash under the previous view, and has not yet reported that it has stopped; or
+/// may do so under the next view, which lacks this node.
 pub(in crate::cluster) fn may_be_coordinated_elsewhere(turn: &mut Turn<'_>, hash: u64) -> bool {
     let (bucket, buckets) = (turn.bucket_of(hash), turn.buckets());
-    let Cluster { progress, links, .. } = &*turn.cluster;
+    let Cluster { progress, links, view, .. } = &*turn.cluster;
+    if progress.may_have_left(view, turn.at) {
+        return true;
+    }
     let Some(former) = progress.former().filter(|_| !turn.is_planted(Mistake::WordNotAwaited)) else { return false };
     let was_there = |&node: &PeerId| node == former.me || !links.is_known_away(node, hash, buckets);
     former.ranking(bucket).find(was_there).is_some_and(|node| node != former.me)

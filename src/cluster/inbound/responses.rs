@@ -61,6 +61,7 @@ pub(in crate::cluster) fn respond(
     let shares_view = turn.shares_view(&frame.head);
     if !shares_view {
         turn.cluster.leases.end(link);
+        turn.cluster.progress.note_other_view(link, turn.at);
     }
     let (was_full, mut may_coordinate, mut unfit) = (turn.cluster.requests.is_full(), false, None);
     if frame.head.kind == Kind::Replies {

@@ -574,6 +574,14 @@ fn the_next_coordinator_executes_no_write_before_its_view_has_come() {
     assert_eq!(run_calm(100_295, |_| {}), [""; 0]);
 }
 
+/// Symptom: increments were interrupted during a leave without faults. Cause: the others had a view without the leaver, and did not wait
+/// for it, while one of its cores still coordinated under the old view. Cure: that core waits when it sees a later view.
+#[test]
+#[ignore = "slow"]
+fn a_leaver_coordinates_nothing_once_another_node_has_the_view_without_it() {
+    assert_eq!(run_calm(77_000_198, |_| {}), [""; 0]);
+}
+
 /// Symptom: items had one copy in a settled ring, and were lost with it. Cause: an owner was down during all of a join, so the joiner took its
 /// restart for a first meeting, and sent it nothing. Cure: a node that is first met after a change of the owners gets all that it owns.
 #[test]
