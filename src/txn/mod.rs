@@ -12,9 +12,9 @@
 //!
 //! The steps are `async`, so that a core and the simulator can interleave holders. The transaction thread blocks in [`Nodes::ask`].
 //!
-//! `plan` divides a job by key. `strategies` executes any job, `list_moves` moves and pops, and `script` scripts. `attempt`
-//! tracks the locks of one attempt, and `optimistic` works without locks. `lock_request` encodes the requests, and `replies`
-//! parses the replies.
+//! `plan` divides a job by key, and `key_lists` its commands. `strategies` executes any job, `list_moves` moves and pops, `narrow`
+//! intersections and their relatives, and `script` scripts. `attempt` tracks the locks of one attempt, and `optimistic` works
+//! without locks. `lock_request` encodes the requests, and `replies` parses the replies.
 //!
 //! Lives here: the choice of a strategy, and retries. Not here: the coordinator's side (`cluster::txn::locks`), the transport of
 //! requests (`runtime::core::txn`, `node::redis::txn::ring`).
@@ -23,7 +23,9 @@
 use std::collections::HashMap;
 
 use self::attempt::Attempt;
+use self::key_lists::Divided;
 use self::list_moves::Shape;
+use self::narrow::Narrow;
 use self::optimistic::Trouble;
 use self::plan::Plan;
 use crate::call::batch::Batch;
@@ -33,8 +35,10 @@ use crate::key::KeyName;
 use crate::resp::errors;
 
 mod attempt;
+mod key_lists;
 mod list_moves;
 pub(crate) mod lock_request;
+mod narrow;
 pub(crate) mod optimistic;
 pub(crate) mod plan;
 mod replies;
@@ -87,7 +91,8 @@ impl<'a> Job<'a> {
 
     /// Whether whole values travel to the holder, even if no coordinator rejects a group.
     pub(crate) fn copies_values(&self) -> bool {
-        let plan = Plan::of(self);
+        let divided = Divided::of(self);
+        let plan = Plan::of(&Job { batch: divided.as_ref().map_or(self.batch, |divided| &divided.batch), ..*self });
         plan.parts.values().any(|part| part.is_copied) && !plan.has_one_routing_hash() && Shape::of(self).is_none()
     }
 
@@ -152,7 +157,17 @@ const AGAIN: Failure = Failure::Trouble(Trouble::Changed);
 /// # Errors
 /// See [`Trouble`] for what was written in each case.
 pub async fn execute(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, Failure> {
-    let (plan, shape) = (Plan::of(&job), Shape::of(&job));
+    let divided = Divided::of(&job);
+    let outcome =
+        make_attempts(nodes, Job { batch: divided.as_ref().map_or(job.batch, |divided| &divided.batch), ..job }).await?;
+    Ok(match divided {
+        Some(divided) => divided.join(outcome),
+        None => outcome,
+    })
+}
+
+async fn make_attempts(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, Failure> {
+    let (plan, shape, mut narrow) = (Plan::of(&job), Shape::of(&job), Narrow::of(&job));
     if plan.parts.is_empty() {
         return Ok(nodes.run(&mut HashMap::new(), job.batch, job.transaction));
     }
@@ -164,6 +179,7 @@ pub async fn execute(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, Fa
             // If a coordinator rejects the group twice, it runs an older release, or the batch is longer than a frame.
             (0 | 1, _) if is_group => strategies::as_held_group(&mut attempt, &plan).await,
             (_, Some(shape)) => list_moves::execute(&mut attempt, shape).await,
+            (_, None) if narrow.is_some() => narrow::execute(&mut attempt, &plan, &mut narrow).await,
             (_, None) => strategies::key_by_key(&mut attempt, &plan).await,
         };
         attempt.release(|_| true).await;

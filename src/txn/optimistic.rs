@@ -55,6 +55,11 @@ impl Question {
         Self { key: key.clone(), command: TAKE, more: Vec::new() }
     }
 
+    /// As `take`, but only the size of a value that is longer than `bytes_max`.
+    pub(super) fn peek(key: &KeyName, bytes_max: usize) -> Self {
+        Self { key: key.clone(), command: PEEK, more: vec![bytes_max.to_string().into_bytes()] }
+    }
+
     /// A request that writes a copy back if its key still has this version.
     pub(crate) fn write(key: KeyName, version: u64, image: Image) -> Self {
         let before = version.to_le_bytes().to_vec();
@@ -77,7 +82,7 @@ impl Question {
             words.extend_from_slice(b"\r\n");
         }
         let number = registry.find(self.command).unwrap_or(u16::MAX - 1);
-        (Call { number, writes: self.command != TAKE, database: self.key.database, ..Call::default() }, words)
+        (Call { number, writes: ![TAKE, PEEK].contains(&self.command), database: self.key.database, ..Call::default() }, words)
     }
 }
 
@@ -234,6 +239,7 @@ fn read_one(key: &KeyName, answer: &[u8]) -> Option<Taken> {
 
 /// The internal command that reads a key's whole value and its version.
 const TAKE: &str = "pass|take";
+const PEEK: &str = "pass|peek";
 
 #[cfg(test)]
 mod tests {

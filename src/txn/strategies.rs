@@ -7,7 +7,8 @@
 //!   without_holds    copy, run, compare, write back (`optimistic`): for a coordinator of peer protocol 6, which has no locks
 //! ```
 //!
-//! Lives here: the steps of each strategy. Not here: the choice of a strategy (`txn`), moves and pops (`list_moves`).
+//! Lives here: the steps of each strategy. Not here: the choice of a strategy (`txn`), moves and pops (`list_moves`), commands
+//! that need only parts of their keys (`narrow`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -67,10 +68,30 @@ pub(super) async fn key_by_key(attempt: &mut Attempt<'_, impl Nodes>, plan: &Pla
     if attempt.has_broken_watch() {
         return Ok(aborted(&job));
     }
-    let values: Vec<Vec<u8>> = copied.iter().filter_map(|key| replies.remove(*key)?.answers.pop()).collect();
-    let mut several = Several::new(copied.into_iter().cloned());
+    let values = copied.iter().filter_map(|key| replies.remove(*key)?.answers.pop()).collect();
+    run_on_copies(attempt, plan, Copies { values, commands: &plan.local, replies }).await
+}
+
+/// The reads of a job whose keys are locked.
+pub(super) struct Copies<'a> {
+    /// The reply of `pass|take` for each copied key, ascending.
+    pub values: Vec<Vec<u8>>,
+    /// The commands that run on these.
+    pub commands: &'a Batch,
+    /// The replies of the other keys.
+    pub replies: BTreeMap<KeyName, Reply>,
+}
+
+/// Runs the holder's commands, and writes all keys.
+pub(super) async fn run_on_copies(
+    attempt: &mut Attempt<'_, impl Nodes>,
+    plan: &Plan,
+    copies: Copies<'_>,
+) -> Result<Outcome, Failure> {
+    let (job, Copies { values, commands, mut replies }) = (attempt.job, copies);
+    let mut several = Several::new(plan.parts.iter().filter(|(_, part)| part.is_copied).map(|(key, _)| key.clone()));
     let mut images = take(&mut several, job.registry, &values)?;
-    let local = match attempt.nodes.run(&mut images, &plan.local, job.transaction) {
+    let local = match attempt.nodes.run(&mut images, commands, job.transaction) {
         Outcome::Answered(bytes) if job.transaction.is_none() => vec![bytes],
         Outcome::Answered(bytes) => replies::split_array(&bytes).ok_or(Failure::Refused(bytes))?,
         waits @ Outcome::Waits(..) => return Ok(waits),
@@ -82,7 +103,7 @@ pub(super) async fn key_by_key(attempt: &mut Attempt<'_, impl Nodes>, plan: &Pla
     Ok(attempt.outcome(&answers_in_order(plan, local, replies)))
 }
 
-fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
+pub(super) fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
     let commands = match part.is_copied {
         true => batch_of(&Question::take(key), registry),
         false if part.writes() => Batch::default(),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   pass|take key                      -> | version 8 | end 8 | client flags 4 | kind 1 | value |, or null; `$-2` for an unknown key
+//!   pass|peek key BYTES                -> the same if the value is no longer; else its type, its length in bytes, and its version
 //!   pass|keep key VERSION HEAD value   -> 1: written; 0: somebody else has written the key since
 //!   pass|drop key VERSION              -> the same, for a key that is to go
 //! ```
@@ -11,7 +12,7 @@
 //! Lives here: the words between the nodes of a ring. Not here: who takes which keys (`txn`).
 
 use crate::call::definition::{Definition, Group, specs};
-use crate::call::{Content, Done, Fault, Keys, Kind, New, Put, Registry, Spec, Work, flag, images};
+use crate::call::{Content, Done, Fault, Keys, Kind, New, Put, Registry, Spec, Work, flag, images, parse_integer};
 
 /// The commands, as a registry takes them.
 pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
@@ -26,6 +27,8 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc("1.0.0", "Writes all that a key has."),
     Group::Internal.command("pass|drop", 4, flag::INTERNAL | flag::WRITE, drop_key).key(2, "RM delete")
         .doc("1.0.0", "Removes a key."),
+    Group::Internal.command("pass|peek", 4, flag::INTERNAL | flag::READONLY, peek).key(2, "RO access")
+        .doc("1.0.0", "Shows a short value, and the size of a long one."),
 ];
 
 fn none(_: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
@@ -54,6 +57,20 @@ fn take(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         output.extend_from_slice(&head);
         output.extend_from_slice(&value);
     });
+    Ok(Done::Answered)
+}
+
+fn peek(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    let bytes_max = parse_integer(words[3]).ok_or(Fault::SYNTAX)?;
+    let size = work.keys.get(words[2]).map(|stored| {
+        let bytes = if let Content::Large(large) = &stored.value { large.packed_bytes() } else { stored.value.packed().len() };
+        (stored.kind, bytes as i64, stored.version)
+    });
+    let Some((kind, bytes, version)) = size.filter(|&(_, bytes, _)| bytes > bytes_max) else { return take(work, words) };
+    work.answer.array(3);
+    work.answer.bulk(work.registry.type_of(kind).map_or("", |row| row.name).as_bytes());
+    work.answer.integer(bytes);
+    work.answer.bulk(&version.to_le_bytes());
     Ok(Done::Answered)
 }
 
