@@ -55,8 +55,19 @@ pub(crate) struct Waiters {
     pub undone: Vec<Batch>,
     /// The clients whose first attempt a core of a ring has made, for the thread to insert.
     pub newcomers: Vec<Waiter>,
+    /// The jobs of a ring's cores that wait until the thread has served the waiters of their keys.
+    pub yielding: Vec<Yielding>,
     /// The end of the thread's sleep.
     thread_wakes_at: Option<Instant>,
+}
+
+/// A job of a core that gives way to waiters.
+pub(crate) struct Yielding {
+    pub core: ShardId,
+    /// Identifies the job on its core.
+    pub number: u64,
+    /// The whole hashes of its awaited keys.
+    pub hashes: Vec<u64>,
 }
 
 /// The waiters of one key.

@@ -68,6 +68,28 @@ fn waiters_go_before_later_clients_of_their_node() {
     with_each_ring(|node, _| queues::waiters_go_first_and_in_order(node));
 }
 
+/// The attempts of many waiters run at once, and their clients are on different cores.
+#[test]
+fn many_waiters_get_the_elements_of_one_push_in_their_order() {
+    with_each_ring(|here, there| {
+        for key in ["jobs", "mails", "tasks", "events"] {
+            let command = |number: usize| match number % 9 {
+                4 => format!("BLMOVE {key} moved LEFT RIGHT 0"),
+                _ => format!("BLPOP other {key} 0"),
+            };
+            let mut waiters: Vec<Redis> = (0..30).map(|number| Redis::waiting(here, &command(number))).collect();
+            let elements = |range: std::ops::Range<usize>| range.map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+            for range in [0..20, 20..31] {
+                Redis::connect(there).ask(&format!("RPUSH {key} {}", elements(range.clone())));
+                for (number, waiter) in waiters.iter_mut().enumerate().filter(|(number, _)| range.contains(number)) {
+                    assert_eq!(waiter.answer().rsplit(' ').next(), Some(&*number.to_string()));
+                }
+            }
+            assert_eq!(Redis::connect(here).ask(&format!("LRANGE {key} 0 -1; DEL moved")), "30; 1");
+        }
+    });
+}
+
 #[test]
 fn another_type_leaves_a_client_waiting() {
     with_each_ring(queues::another_type_leaves_a_client_waiting);

@@ -109,6 +109,7 @@ pub(in crate::node) fn start_with(
         absent_watched: Vec::new(),
         has_joined: false,
         active_keys: Default::default(),
+        rounds: Default::default(),
         refused: Default::default(),
         events: Vec::new(),
         channels: Default::default(),
@@ -148,6 +149,7 @@ struct Transactions {
     /// The thread has seen that the node is in a ring.
     has_joined: bool,
     active_keys: blocking::subscriptions::ActiveKeys,
+    rounds: blocking::rounds::Rounds,
     refused: blocking::requeue::Refused,
     /// The time of the next poll of awaited keys.
     look_at: Instant,
@@ -182,13 +184,14 @@ impl Transactions {
             let ends = [blocking::prepare_to_sleep(self), self.paused.map(|(_, until)| until)];
             let next = ends.into_iter().flatten().chain(self.next_look()).chain(self.refused.next_try()).min();
             let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
-            let received = requests.recv_timeout(if self.postponed.is_empty() { patience } else { cold_keys::PAUSE });
+            let received = self.rounds.receive(requests, if self.postponed.is_empty() { patience } else { cold_keys::PAUSE });
             blocking::follow_cores(self);
             match received {
                 Ok(request) => cold_keys::admit(self, request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+            blocking::rounds::advance(self);
             cold_keys::retry(self);
             blocking::end_overdue(self);
             blocking::requeue::retry(self);
@@ -273,8 +276,9 @@ impl Transactions {
                 OK.to_vec()
             }
             OwnedTogether::Swap(one, other) => pause::swap(self, one, other).err().unwrap_or_else(|| OK.to_vec()),
+            OwnedTogether::Arrived { hashes } if self.is_ring() => return blocking::handle_wakeups(self, client, hashes),
             OwnedTogether::Arrived { hashes } => {
-                blocking::handle_arrivals(self, core, hashes);
+                blocking::handle_arrivals(self, client, hashes);
                 Vec::new()
             }
         };

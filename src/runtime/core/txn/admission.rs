@@ -4,13 +4,14 @@
 //! |---|---|
 //! | the node | a client monitors; it must be refused under `--disable_cross_node` |
 //! | the commands | one is about the node or another database; it tracks keys; it is a blocking read of streams |
-//! | the keys | one has an upstream, or a blocked client of this node, who goes first |
+//! | the keys | one has an upstream |
 //! | the work | it copies values between nodes; its script runs here, command by command; it is long |
 //!
 //! Lives here: this choice, and the facts of a job. Not here: running it (`txn`, `holder`).
 
 use std::sync::Arc;
 
+use super::ForWaiter;
 use crate::call::batch::{self, Batch, reach};
 use crate::call::scripts::Reach;
 use crate::call::{Protocol, monitor};
@@ -32,6 +33,10 @@ pub(super) struct Job {
     pub watched: Vec<(KeyName, u64)>,
     /// The whole hashes of the keys that it may lock.
     pub locked_hashes: Vec<u64>,
+    /// The whole hashes of the keys for which clients of this node may be blocked. Those go first.
+    pub awaited_hashes: Vec<u64>,
+    /// It is an attempt of a client that is blocked already.
+    pub waiter: Option<ForWaiter>,
     pub is_cross_node: bool,
     pub cross_node: Arc<CrossNode>,
     pub began_ns: u64,
@@ -54,9 +59,20 @@ impl Job {
         let Some(cross_node) = context.mesh.shared.services.cross_node.get().filter(|_| !monitor::is_on()).cloned() else {
             return Err(Box::new(request));
         };
-        let ((keys, watched, locked_hashes), began_ns) = (Default::default(), context.ns);
+        let ((keys, watched, locked_hashes, awaited_hashes, waiter), began_ns) = (Default::default(), context.ns);
         let form = Form::Commands;
-        let mut job = Self { request, form, keys, watched, locked_hashes, is_cross_node: false, cross_node, began_ns };
+        let mut job = Self {
+            request,
+            form,
+            keys,
+            watched,
+            locked_hashes,
+            awaited_hashes,
+            waiter,
+            is_cross_node: false,
+            cross_node,
+            began_ns,
+        };
         match job.examine(context) {
             Some(()) => Ok(job),
             None => Err(Box::new(job.request)),
@@ -122,10 +138,10 @@ impl Job {
         let mut hashes = Vec::new();
         for key in all() {
             let key = Key::named(&key.name, key.database).filter(|key| !engine.key_has_upstream(key))?;
-            hashes.push(
-                Some(key.whole_hash()).filter(|&hash| !(engine.awaits(hash) || services.keys_of_waiters.may_contain(hash)))?,
-            );
+            hashes.push(key.whole_hash());
         }
+        let is_awaited = |hash: &u64| engine.awaits(*hash) || services.keys_of_waiters.may_contain(*hash);
+        self.awaited_hashes = hashes.iter().copied().filter(is_awaited).collect();
         let is_cross_node = !have_one_owner(&context.shard.cluster.as_ref()?.view, all());
         // The coordinator executes a job on one key, and one that may reach any, without a lock.
         if hashes.len() > 1 && !matches!(self.form, Form::Scripts(Reach::Open)) {

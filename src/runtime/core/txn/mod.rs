@@ -10,16 +10,18 @@
 //! A *job* is one such request. Its steps are a future of `crate::txn`, which is polled when all its replies have come, so no core waits
 //! for the network. Jobs on the same keys would only wait for each other's locks, until those expire. So they queue here instead.
 //!
+//! A job on a key for which clients are blocked first waits until the thread has served those. Their attempts are jobs too.
+//!
 //! Lives here: the queue, and the transport of requests and results. Not here: which requests are jobs (`admission`), their steps
 //! (`holder`), the locks (`cluster::txn`).
 
 mod admission;
 mod holder;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 
-use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
 use self::admission::{Form, Job};
 use self::holder::{Ending, Steps};
@@ -34,8 +36,9 @@ use crate::routing::{Reader, Ticket};
 use crate::runtime::connection::redis;
 use crate::runtime::shared::broker::Served;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl, OwnedTogether};
-use crate::runtime::shared::waiters::{Client, Waiter};
+use crate::runtime::shared::waiters::{Client, Waiter, Yielding};
 use crate::runtime::shared::watches::{REFUSED, Seen};
+use crate::time::Timestamp;
 use crate::txn::{Outcome, Request};
 use crate::types::blocking::Blocking;
 
@@ -45,10 +48,28 @@ pub(super) struct Jobs {
     running: Vec<Running>,
     /// Oldest first.
     queued: VecDeque<Job>,
+    /// The jobs that give way to blocked clients, by their numbers.
+    yielding: BTreeMap<u64, Job>,
+    yielded_count: u64,
     /// The keys that running jobs may lock, by their whole hashes.
     locked: HashSet<u64, ahash::RandomState>,
     /// The cluster had no room for a request.
     has_unsent: bool,
+}
+
+/// The transaction thread's order for a blocked client's attempt.
+pub(crate) struct ForWaiter {
+    pub result: Sender<Attempted>,
+    /// When the thread has seen that the client is connected. `None` if the client's own core makes the attempt, and looks itself.
+    pub seen: Option<Timestamp>,
+}
+
+/// The result of a blocked client's attempt.
+pub(crate) enum Attempted {
+    Ran(Outcome),
+    /// Only the transaction thread can execute the command.
+    Declined,
+    ClientGone,
 }
 
 struct Running {
@@ -63,7 +84,7 @@ struct Running {
 
 impl Jobs {
     pub fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.queued.is_empty()
+        self.running.is_empty() && self.queued.is_empty() && self.yielding.is_empty()
     }
 }
 
@@ -89,7 +110,8 @@ impl Core {
         let before = counts(&self.jobs);
         for request in std::mem::take(&mut self.context.mesh.ring_jobs) {
             match Job::admit(request, &self.context) {
-                Ok(job) => self.jobs.queued.push_back(job),
+                Ok(job) if job.awaited_hashes.is_empty() => self.jobs.queued.push_back(job),
+                Ok(job) => self.give_way(job),
                 Err(request) => self.leave_to_thread(*request),
             }
         }
@@ -97,6 +119,35 @@ impl Core {
         if counts(&self.jobs) != before {
             self.start_queued();
         }
+    }
+
+    fn give_way(&mut self, mut job: Job) {
+        self.jobs.yielded_count += 1;
+        let (number, hashes) = (self.jobs.yielded_count, std::mem::take(&mut job.awaited_hashes));
+        self.jobs.yielding.insert(number, job);
+        self.shared().services.waiters().yielding.push(Yielding { core: self.id(), number, hashes });
+        self.show_table_to_thread();
+    }
+
+    /// Lets a job go on whose blocked clients have had their turn.
+    pub(crate) fn start_yielded_job(&mut self, number: u64) {
+        self.jobs.queued.extend(self.jobs.yielding.remove(&number));
+        self.start_queued();
+    }
+
+    /// Makes one more attempt at the command of a blocked client. The thread gets the result, and delivers it.
+    pub(crate) fn attempt_for_waiter(&mut self, Client { core, ticket }: Client, batch: Batch, waiter: ForWaiter) {
+        let control = OwnedControl::Together(OwnedTogether::Call { batch, may_wait: true });
+        match Job::admit(ControlRequest::internal(core, ticket, control), &self.context) {
+            Ok(job) => self.jobs.queued.push_back(Job { waiter: Some(waiter), ..job }),
+            Err(_) => _ = waiter.result.send(Attempted::Declined),
+        }
+        self.start_queued();
+    }
+
+    fn show_table_to_thread(&self) {
+        // No key has this hash, and an empty list would make the thread poll all.
+        self.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes: vec![0] });
     }
 
     /// Starts the jobs that share no key with a running job, or with an older one.
@@ -107,7 +158,7 @@ impl Core {
             if self.jobs.running.len() >= RUNNING_COUNT_MAX || job.locked_hashes.iter().any(is_taken) {
                 wanted.extend(&job.locked_hashes);
                 self.jobs.queued.push_back(job);
-            } else if !job.may_wait() || blocking::is_there(self, job.request.ticket) {
+            } else if !job.may_wait() || self.client_seen(&job).is_some() {
                 self.jobs.locked.extend(&job.locked_hashes);
                 let (steps, (unsent, awaited, replies)) = (Steps::new(&job, &self.context), Default::default());
                 self.resume(Running { job, steps, unsent, awaited, replies, has_sent_write: false });
@@ -131,15 +182,21 @@ impl Core {
     fn begin_step(&mut self, running: &mut Running, mut requests: Vec<Request>) {
         let is_pop = matches!(running.job.form, Form::Pop);
         if let Some(write) = requests.iter_mut().find(|request| is_pop && request.call.writes) {
-            if !blocking::is_there(self, running.job.request.ticket) {
+            let Some(seen) = self.client_seen(&running.job) else {
                 running.replies = vec![CLIENT_GONE.to_vec(); requests.len()];
                 return;
-            }
+            };
             if !std::mem::replace(&mut running.has_sent_write, true) {
-                write.set_client_seen(self.shared().clock.now());
+                write.set_client_seen(seen);
             }
         }
         running.unsent = requests.into();
+    }
+
+    /// The latest time at which the client of a blocking command was connected; `None` if it has gone.
+    fn client_seen(&mut self, job: &Job) -> Option<Timestamp> {
+        let seen = job.waiter.as_ref().and_then(|waiter| waiter.seen);
+        seen.or_else(|| blocking::is_there(self, job.request.ticket).then(|| self.shared().clock.now()))
     }
 
     /// Sends the requests of a job's step, and takes their replies. Returns whether all have come; one that broke off is empty.
@@ -183,7 +240,10 @@ impl Core {
             Ending::Versions(versions) => self.add_watches(&job, versions).to_vec(),
             Ending::Failed(failure) => cross_node.fail(failure),
             Ending::Done(Outcome::Waits(patience_ms, nothing)) if job.may_wait() => {
-                return self.park(job, patience_ms, nothing);
+                return match &job.waiter {
+                    Some(ForWaiter { result, .. }) => _ = result.send(Attempted::Ran(Outcome::Waits(patience_ms, nothing))),
+                    None => self.park(job, patience_ms, nothing),
+                };
             }
             Ending::Done(Outcome::Answered(bytes) | Outcome::Waits(_, bytes)) => {
                 cross_node.executed.fetch_add(job.is_cross_node.into(), Relaxed);
@@ -193,6 +253,10 @@ impl Core {
         };
         if job.ends_watch() {
             self.shared().services.watches.take(self.reader_of(ticket));
+        }
+        if let Some(ForWaiter { result, .. }) = &job.waiter {
+            _ = result.send(Attempted::Ran(Outcome::Answered(bytes)));
+            return;
         }
         if job.may_wait() {
             let command = Blocking::new(self.context.protocol.registry, job.into_batch());
@@ -224,8 +288,7 @@ impl Core {
         if blocking::is_there(self, client.ticket) {
             let command = Blocking::new(self.context.protocol.registry, job.into_batch());
             self.shared().services.waiters().newcomers.push(Waiter::new(client, command, patience_ms, nothing));
-            // No key has this hash, and an empty list would make the thread poll all.
-            self.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes: vec![0] });
+            self.show_table_to_thread();
         }
     }
 

@@ -11,21 +11,26 @@
 //! In a ring, another node may have written the key. So each awaited key is polled once a round unless it is dormant, and also
 //! before any command on it from this node's clients.
 //!
-//! `streams` serves the waiters that read streams, `subscriptions` makes idle keys dormant, and `requeue`
-//! puts undelivered elements back.
+//! `rounds` serves the pops and moves of a ring, and `streams` the waiters that read streams. `subscriptions` makes idle keys dormant,
+//! and `requeue` puts undelivered elements back.
 //!
 //! Lives here: the start and end of a wait. Not here: the commands' arguments (`types::blocking`), the socket
 //! (`runtime::connection`).
 
 pub(super) mod requeue;
+pub(super) mod rounds;
 mod streams;
 pub(super) mod subscriptions;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use crossbeam_channel::Receiver;
+
 use self::requeue::put_back;
+use self::rounds::Follower;
 use super::{Precedence, Ran, Transactions, engines, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
@@ -35,9 +40,9 @@ use crate::key::KeyName;
 use crate::node::control::patiently;
 use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
-use crate::routing::{Reader, ShardId};
+use crate::routing::{Reader, Ticket};
 use crate::runtime::core::blocking;
-use crate::runtime::shared::waiters::{Client, ReaderPlace, Turn, Waiter};
+use crate::runtime::shared::waiters::{Client, ReaderPlace, Turn, Waiter, Yielding};
 use crate::types::blocking::{Blocking, framed, is_pop};
 
 /// A copy of the waiter that is being served.
@@ -98,10 +103,14 @@ pub(super) fn follow_cores(transactions: &mut Transactions) {
         transactions.active_keys.add(&waiters.keys());
     }
     let (deserted, undone) = (std::mem::take(&mut waiters.deserted), std::mem::take(&mut waiters.undone));
-    let newcomers = std::mem::take(&mut waiters.newcomers);
+    let (newcomers, yielding) = (std::mem::take(&mut waiters.newcomers), std::mem::take(&mut waiters.yielding));
     drop(waiters);
     stop_awaiting(transactions, &deserted.into_values().collect::<Vec<_>>());
     newcomers.into_iter().for_each(|waiter| park(transactions, waiter));
+    for Yielding { core, number, hashes } in yielding {
+        let keys = transactions.waiters().keys_with(&hashes);
+        begin_serving(transactions, &keys, Some(Follower::Job { core: core.0.into(), number }));
+    }
     for command in undone {
         transactions.asking = None;
         put_back(transactions, command);
@@ -152,11 +161,8 @@ fn park(transactions: &mut Transactions, waiter: Waiter) {
     transactions.tell(client.core.0.into(), move |core| blocking::park(core, client.ticket));
 }
 
-/// Serves the waiters of keys that have arrived on a core, and unlocks the keys there.
-pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
-    if transactions.is_ring() {
-        return handle_wakeups(transactions, core, hashes);
-    }
+/// Serves the waiters of keys that have arrived on a core of a standalone node, and unlocks the keys there.
+pub(super) fn handle_arrivals(transactions: &mut Transactions, Client { core, .. }: Client, hashes: Vec<u64>) {
     for hash in hashes {
         let keys = transactions.waiters().keys_with(&[hash]);
         serve(transactions, &keys);
@@ -171,14 +177,24 @@ pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, ha
     }
 }
 
-/// Serves the waiters of keys that may have changed in a ring; of all awaited keys if `hashes` is empty.
-fn handle_wakeups(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
+/// Serves the waiters of keys that may have changed in a ring; of all awaited keys if `hashes` is empty. A client with a ticket gets an empty
+/// reply afterwards.
+pub(super) fn handle_wakeups(transactions: &mut Transactions, client: Client, hashes: Vec<u64>) {
     let keys = if hashes.is_empty() { transactions.waiters().keys() } else { transactions.waiters().keys_with(&hashes) };
     transactions.active_keys.add(&keys);
-    serve(transactions, &keys);
+    begin_serving(transactions, &keys, (client.ticket != Ticket::NOBODY).then_some(Follower::Command(client)));
     // The core may have locked the keys while the node was still standalone.
-    transactions
-        .tell(core.0.into(), move |core| hashes.into_iter().for_each(|hash| core.context.shard.engine.release_key(hash)));
+    transactions.tell(client.core.0.into(), move |core| {
+        hashes.into_iter().for_each(|hash| core.context.shard.engine.release_key(hash))
+    });
+}
+
+/// As `serve` in a ring, but returns before the pops and moves are served.
+fn begin_serving(transactions: &mut Transactions, keys: &[KeyName], follower: Option<Follower>) {
+    if transactions.paused.is_none() {
+        streams::serve(transactions, keys);
+    }
+    rounds::begin(transactions, keys, follower.map(Arc::new));
 }
 
 /// Serves the waiters of all keys that exist.
@@ -198,7 +214,7 @@ pub(super) fn needs_looks(transactions: &Transactions) -> bool {
 pub(super) fn look(transactions: &mut Transactions) {
     if transactions.is_ring() {
         let keys = subscriptions::due_keys(transactions);
-        return serve(transactions, &keys);
+        return begin_serving(transactions, &keys, None);
     }
     let keys = transactions.waiters().keys_of_consumers();
     let kinds = kinds_of(transactions, &keys);
@@ -215,6 +231,9 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
     let asking = transactions.asking;
     let mut others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters().has_only_readers(key)).cloned().collect();
     streams::serve(transactions, keys);
+    if transactions.is_ring() {
+        rounds::serve(transactions, &std::mem::take(&mut others));
+    }
     // A move may serve further waiters. The first key stays locked until the chain ends, which may be at that key.
     while !others.is_empty() {
         for keys in std::mem::take(&mut others).chunks(LOOKS_MAX) {
@@ -226,7 +245,7 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
     transactions.asking = asking;
 }
 
-/// Serves the waiters of one key in arrival order, while the key exists. Adds the awaited targets of their moves to `targets`.
+/// Serves the waiters of one key of a standalone node in arrival order, while the key exists. Adds the awaited targets of their moves to `targets`.
 fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>, targets: &mut Vec<KeyName>) {
     let mut last = Turn::FIRST;
     while let Some(present) = kind
@@ -236,7 +255,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
         if !command.takes(present) {
             continue;
         }
-        if !is_checked_by_holder(transactions, &command) && !is_there(transactions, client) {
+        if !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
         }
@@ -246,13 +265,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
         match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter { target }) {
             Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
                 finish(transactions, turn, |transactions| deliver(transactions, client, &command, answer));
-                if !transactions.is_ring() {
-                    targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters().awaits(target)));
-                }
-            }
-            // Another node's client was faster. The next element belongs to this waiter, not to a later one.
-            _ if transactions.is_ring() && !command.is_foreign() => {
-                return transactions.active_keys.add(std::slice::from_ref(key));
+                targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters().awaits(target)));
             }
             _ => {}
         }
@@ -307,6 +320,7 @@ pub(super) fn unblock(transactions: &mut Transactions, client: Reader, is_error:
 
 /// Ends a wait without an element. Returns false if a core has just served the waiter.
 fn dismiss(transactions: &mut Transactions, turn: Turn, error: Option<&[u8]>) -> bool {
+    rounds::await_attempt(transactions, turn);
     let Some(Waiter { client, nothing, .. }) = remove(transactions, turn) else { return false };
     let answer = error.map_or(nothing, <[u8]>::to_vec);
     transactions.tell(client.core.0.into(), move |core| _ = blocking::deliver(core, client.ticket, answer));
@@ -382,22 +396,24 @@ pub(super) fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind
     kinds_of(transactions, std::slice::from_ref(key)).pop().flatten()
 }
 
-/// Reads the types of keys in parallel. `None` for a key that is absent, or whose node does not reply.
+/// Reads the types of keys. `None` for a key that is absent, or whose node does not reply.
 fn kinds_of(transactions: &Transactions, keys: &[KeyName]) -> Vec<Option<Kind>> {
     if !transactions.is_ring() {
         return engines::look(transactions, keys, Engine::kind_of_name);
     }
-    let Some(number) = transactions.registry.find("type") else { return vec![None; keys.len()] };
-    let ask = |key: &KeyName| {
-        let call = Call { number, database: key.database, ..Call::default() };
-        ring::send(&transactions.cores, transactions.core_of(key), key, call, framed(&[b"type", &key.name]))
-    };
-    let kind = |answer: Vec<u8>| {
-        let name = Element::first(&answer)?.as_text()?;
-        transactions.registry.types().iter().find(|row| row.name.as_bytes() == name).map(|row| row.kind)
-    };
-    let asked: Vec<_> = keys.iter().map(ask).collect();
-    asked.iter().map(|answer| patiently(answer).and_then(kind)).collect()
+    keys.iter().map(|key| read_kind(transactions, &patiently(&ask_kind(transactions, key))?)).collect()
+}
+
+/// Sends `TYPE` to the coordinator of a key.
+fn ask_kind(transactions: &Transactions, key: &KeyName) -> Receiver<Vec<u8>> {
+    let call =
+        Call { number: transactions.registry.find("type").unwrap_or(u16::MAX - 1), database: key.database, ..Call::default() };
+    ring::send(&transactions.cores, transactions.core_of(key), key, call, framed(&[b"type", &key.name]))
+}
+
+fn read_kind(transactions: &Transactions, answer: &[u8]) -> Option<Kind> {
+    let name = Element::first(answer)?.as_text()?;
+    transactions.registry.types().iter().find(|row| row.name.as_bytes() == name).map(|row| row.kind)
 }
 
 /// Maximum number of keys polled in one batch. It is small compared to the requests that a link can have in flight.

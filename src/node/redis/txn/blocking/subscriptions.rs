@@ -41,10 +41,13 @@ impl ActiveKeys {
 
 /// Begins a round, and returns the keys to poll. The poll must follow at once, because a subscription reports only later changes.
 pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
-    let (active, mut idle) = (&mut transactions.active_keys.0, Vec::new());
+    let (active, rounds, mut idle) = (&mut transactions.active_keys.0, &transactions.rounds, Vec::new());
     let waiters = transactions.cores.shared.services.waiters();
-    let due = active.keys().cloned().collect();
+    let due = active.keys().filter(|key| !rounds.is_running(key)).cloned().collect();
     active.retain(|key, rounds_count| {
+        if rounds.is_running(key) {
+            return true;
+        }
         *rounds_count = if waiters.has_claimer(key) { 0 } else { *rounds_count + 1 };
         idle.extend((*rounds_count == IDLE_ROUNDS).then(|| key.clone()));
         *rounds_count < IDLE_ROUNDS + CONFIRMING_ROUNDS
