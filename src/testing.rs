@@ -33,3 +33,14 @@ pub fn upkeep(core: &mut Core) -> bool {
 pub fn prepare_to_wait(core: &Core) {
     core.context.mesh.prepare_to_wait();
 }
+
+/// The slot of a key, and its routing hash under `--placement slots`.
+pub fn slot_and_hash(key: &[u8]) -> (u16, u64) {
+    use crate::key::{plain_hash, routing_part, slots};
+    (slots::slot_of(key), slots::with_slot(plain_hash(key), routing_part(key)))
+}
+
+/// Lets this process place keys by their slots, as `--placement slots` does. Must precede the first hash of a key.
+pub fn place_by_slots() {
+    assert!(crate::key::slots::Placement::Slots.choose(), "a node with another placement has started");
+}

@@ -72,6 +72,7 @@ mod flush;
 pub mod handoff;
 mod heartbeat;
 mod inbound;
+mod known_scripts;
 mod leases;
 pub mod links;
 mod mistakes;

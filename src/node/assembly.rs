@@ -20,6 +20,7 @@ use super::disk::{self, Keeper, MemoryFile, Stage};
 use super::options::ordered::OrderedOptions;
 use super::options::{Config, Options, pins};
 use super::redis::keyspace::Keyspace;
+use super::redis::server::cluster::watch::Watch as SlotsWatch;
 use super::redis::server::config;
 use super::redis::server::sentinel::election::Election;
 use super::redis::{RedisState, pubsub, txn};
@@ -237,6 +238,7 @@ impl ControlPlane {
         node.admin = admin.map(|admin| admin.start(facts.clone(), ways, caller)).transpose()?;
         let mut redis = RedisState::new(registry, keyspace, cross_node);
         redis.sentinel = Election::start(&options, &redis, move || facts.hindrances().is_empty())?;
+        redis.slots_watch = SlotsWatch::start(&options, &redis)?;
         let mut control =
             Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
         control.node.fixed_settings = fixed_settings;
@@ -276,6 +278,9 @@ fn start_control(
 /// The checks that need neither ports nor the folder's lock. A predecessor still serves if one of them fails.
 fn check(config: &Config) -> Result<Backend, StartError> {
     let options = &config.options;
+    if !config.ring.placement.choose() {
+        return Err(StartError("another node of this process has another --placement; give all of them the same.".into()));
+    }
     config::check(config)?;
     disk::redis_files::check(config).map_err(StartError)?;
     let is_in_ring = !options.joins.is_empty() || !options.ringnodes.is_empty();

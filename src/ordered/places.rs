@@ -33,7 +33,7 @@ impl Node {
 /// The group of a routing hash.
 #[inline]
 pub fn group_of(hash: u64) -> u8 {
-    (hash >> 58) as u8
+    (crate::key::slots::without_slot(hash) >> 58) as u8
 }
 
 /// The numbers of the groups in a mask.

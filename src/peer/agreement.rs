@@ -1,6 +1,6 @@
 //! Everything that two nodes must agree on.
 //!
-//! Cluster name, buckets, redundancy and `together` databases must be equal, and the clocks near: `identity` checks them. Abilities may
+//! Cluster name, buckets, placement, redundancy and `together` databases must be equal, and the clocks near: `identity` checks them. Abilities may
 //! differ: each node makes an offer in the handshake, and both keep to the lesser of the two. The protocol number stands for the layout,
 //! kinds and flags of frames (`frame`), and for the routing of keys.
 //!
@@ -24,6 +24,7 @@
 pub(super) mod identity;
 pub mod protocol_6;
 
+pub(crate) use self::identity::SLOTS_MARK;
 use super::frame::{FrameError, Reader};
 use crate::call::databases::{Databases, Exchanged};
 use crate::call::words::with_words;
@@ -79,13 +80,17 @@ pub enum Feature {
     Backlog = 15,
     /// Heartbeats carry the wall clock.
     HeartbeatTimes = 16,
+    /// The replicas of one transaction or script are merged only when all of them have arrived.
+    Units = 17,
+    /// A forwarded command names a script by its SHA once the text has crossed the link.
+    KnownScripts = 18,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
-        Backlog, BatchedCopies, FailureReports, HeartbeatTimes, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers,
-        Records, Runs, SharedLinks, Unsaved, Uses, Wakeups,
+        Backlog, BatchedCopies, FailureReports, HeartbeatTimes, HeldKeys, KnownScripts, Losers, Patches, Pins, PulledReplies,
+        Readers, Records, Runs, SharedLinks, Units, Unsaved, Uses, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -103,6 +108,8 @@ const FEATURES: u64 = {
         | 1 << Uses as u8
         | 1 << Backlog as u8
         | 1 << HeartbeatTimes as u8
+        | 1 << Units as u8
+        | 1 << KnownScripts as u8
 };
 
 /// The part of its former life that a node has restored from disk.

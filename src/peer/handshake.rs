@@ -393,9 +393,10 @@ mod tests {
             meet(local("a", None), b, 100)
         };
         type Change = fn(&mut Identity);
-        let cases: [(Change, &str); 7] = [
+        let cases: [(Change, &str); 8] = [
             (|b| b.buckets = 5, "--buckets 5"),
             (|b| b.redundancy = 1, "--redundancy"),
+            (|b| b.together ^= 0x510f << 112, "differ in --placement"),
             (|b| b.together = 0, "a has --database 1=together, bb has not"),
             (|b| b.together = 2 | 1 << 111, "bb has --database 111=together, a has not"),
             (|b| b.cluster = "other".into(), "cluster"),

@@ -19,6 +19,7 @@
 use std::sync::Arc;
 
 use super::agreement::{Agreement, Offer};
+use super::frame::units::{self, MARKER_BYTES};
 use super::frame::{self, Frame, FrameError, HEAD_BYTES, Head, Horizon, Kind, OpenReplies};
 use super::handshake::{Accepting, Connecting, Identity, Local, Progress};
 use crate::arena::{Arena, Body, Reservation, Shortage};
@@ -296,11 +297,12 @@ impl Decoder {
         Ok(blocked)
     }
 
-    /// The bytes that the first pending frame lacks, or its head; `None` if it lacks none, or is no frame.
+    /// The bytes that the first pending unit or frame lacks, or its head; `None` if it lacks none, or is no frame.
     fn missing_bytes(&self, horizon: Horizon) -> Option<usize> {
-        let whole_bytes = match self.pending.first_chunk() {
-            Some(head) => Head::read(head, frame::VALUE_BYTES_MAX, horizon).ok()?.frame_bytes(),
-            None => HEAD_BYTES,
+        let whole_bytes = match (units::unit_bytes(&self.pending).ok()?, self.pending.first_chunk()) {
+            (Some(bytes), _) => bytes,
+            (None, Some(head)) => Head::read(head, frame::VALUE_BYTES_MAX, horizon).ok()?.frame_bytes(),
+            (None, None) => HEAD_BYTES,
         };
         whole_bytes.checked_sub(self.pending.len()).filter(|bytes| *bytes > 0)
     }
@@ -329,6 +331,13 @@ impl Decoder {
                 copies.into_iter().for_each(|copies| body.keep_for_copies(copies));
                 let body = Arc::new(body);
                 handle(&Frame { head, meta: &meta, value: Value::Body(&body) })?;
+            }
+            if let Some(bytes) = units::unit_bytes(input)? {
+                if input.len() < bytes {
+                    return Ok((length - input.len(), false));
+                }
+                input = &input[MARKER_BYTES..];
+                continue;
             }
             let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok((length - input.len(), false)) };
             let head = Head::read(head, self.value_bytes_max.max(frame::VALUE_BYTES_MAX), horizon)?;
@@ -411,6 +420,38 @@ mod tests {
             target_core: 0,
         };
         Local { identity, key: None, nonce: [7; NONCE_BYTES], is_known: true }
+    }
+
+    #[test]
+    fn the_frames_of_a_unit_are_handled_all_or_none() {
+        let (arena, long) = (Arena::new(8 << 20, 8 << 20, 1).unwrap(), vec![7; limits::INLINE_VALUE_BYTES_MAX + 1]);
+        let put = |id, value: &[u8], output: &mut Buffer| {
+            frame::write(output, (Kind::Put, 0, 0, id), Stamp::default(), Value::Bytes(value), |_| {});
+        };
+        let mut output = Buffer::default();
+        put(1, b"before", &mut output);
+        frame::OpenUnit::begin(&mut output).end(&mut output);
+        let (start, unit) = (output.total_bytes(), frame::OpenUnit::begin(&mut output));
+        [(2, &b"first"[..]), (3, &long), (4, b"last")].into_iter().for_each(|(id, value)| put(id, value, &mut output));
+        unit.end(&mut output);
+        let end = output.total_bytes();
+        put(5, b"after", &mut output);
+        let bytes = output.flatten();
+        let length = ((end - start - 9) as u32).to_le_bytes();
+        assert_eq!((start, &bytes[start..start + 9]), (50, &[&[0; 4][..], &length, &[16]].concat()[..]));
+        for piece_bytes in [1, 7, 50, 4096, bytes.len()] {
+            let (mut decoder, mut ids) = (Decoder { value_bytes_max: 1 << 20, ..Decoder::default() }, Vec::new());
+            for (index, piece) in bytes.chunks(piece_bytes).enumerate() {
+                let mut note = |frame: &Frame<'_>| {
+                    ids.push(frame.head.id);
+                    Ok(true)
+                };
+                assert_eq!(decoder.feed(piece, (&arena, Horizon::at(NOW)), &mut note), Ok(false));
+                let fed = index * piece_bytes + piece.len();
+                let count = [start, end, end, end, bytes.len()].iter().filter(|&&whole_at| whole_at <= fed).count();
+                assert_eq!(ids, (1..=count as u32).collect::<Vec<_>>(), "{fed} bytes in pieces of {piece_bytes}");
+            }
+        }
     }
 
     /// Moves what one side has for the other, in pieces. Who it is, once that is known.

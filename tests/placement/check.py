@@ -6,6 +6,7 @@
 Ends with a line that counts what was checked; exit code 1 if a line of the vectors is wrong. Needs nothing but Python.
 """
 
+import binascii
 import sys
 from decimal import ROUND_HALF_EVEN, Decimal, getcontext
 from pathlib import Path
@@ -142,6 +143,10 @@ def main(path):
         elif word == "key":
             part = routing_part(bytes.fromhex(fields[0]))
             check(number, "%016x" % xxh3_64(part, 0x7062636163686531), fields[1])
+        elif word == "slot":
+            part = routing_part(bytes.fromhex(fields[0]))
+            slot = binascii.crc_hqx(part, 0) % 16384
+            check(number, "%d %016x" % (slot, slot << 50 | xxh3_64(part, 0x7062636163686531) >> 14), " ".join(fields[1:]))
         elif word == "ring":
             ring, view = Ring(int(fields[1]), int(fields[2])), (number, fields[3])
         elif word == "member":

@@ -31,7 +31,7 @@ pub struct Setup {
     pub log: bool,
     /// The nodes share [`CLUSTER_SECRET`], and encrypt their links.
     pub cluster_tls: bool,
-    /// Redis cluster clients see the nodes as masters.
+    /// Redis cluster clients see the nodes as masters, and owners follow their slots.
     pub redis_cluster: bool,
     pub flash_mb: Option<usize>,
     pub kept_database: Option<u8>,
@@ -93,7 +93,7 @@ impl Setup {
             add(&["--cluster_secret_file", &path(CLUSTER_SECRET_FILE), "--cluster_tls"]);
         }
         if self.redis_cluster {
-            add(&["--redis_cluster", "even"]);
+            add(&["--placement", "slots"]);
         }
         if let Some(flash_mb) = self.flash_mb {
             add(&["--flash", &format!("{}:{flash_mb}m", path("flash"))]);

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   h = XXH3-64(routing part, ROUTING_SEED)          the same on every machine and in every version
+//!                                                     with `--placement slots`, behind the key's slot: see `slots`
 //! ```
 //!
 //! ```text
@@ -41,12 +42,14 @@
 
 pub(crate) mod losers;
 pub(crate) mod pins;
+pub(crate) mod slots;
 
 use arrayvec::ArrayVec;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::slots::Placement;
 use crate::limits::{DATABASES_MAX, ITEM_KEY_BYTES_MAX, KEY_BYTES_MAX, PERCENT_KEY_BYTES_MAX, RESP_KEY_BYTES_MAX};
 
 /// Seed of the routing hash. Part of the published placement function: changing it moves every key of every ring.
@@ -123,8 +126,7 @@ impl<'a> Key<'a> {
     #[inline(always)]
     fn hashed(bytes: &'a [u8]) -> Self {
         let part = routing_part(bytes);
-        let hash = xxh3_64_with_seed(part, ROUTING_SEED);
-        Self { bytes, hash, encoding: Encoding::Plain, has_hash_tag: part.len() != bytes.len() }
+        Self { bytes, hash: hash_of_part(part), encoding: Encoding::Plain, has_hash_tag: part.len() != bytes.len() }
     }
 
     /// The key that a client of database 0 means by this name. `new` takes bytes as they are stored, of any database.
@@ -396,10 +398,21 @@ pub(crate) fn decode_percent(text: &[u8], buffer: &mut KeyBuffer) -> Option<()> 
     Some(())
 }
 
-/// The routing hash of a key.
+/// The routing hash of a key. In a process that runs a node with `--placement slots`, it begins with the key's slot.
 #[inline]
 pub fn routing_hash(key: &[u8]) -> u64 {
+    hash_of_part(routing_part(key))
+}
+
+/// The routing hash under `--placement hash`, for digests that must not depend on the placement.
+pub(crate) fn plain_hash(key: &[u8]) -> u64 {
     xxh3_64_with_seed(routing_part(key), ROUTING_SEED)
+}
+
+#[inline(always)]
+fn hash_of_part(part: &[u8]) -> u64 {
+    let hash = xxh3_64_with_seed(part, ROUTING_SEED);
+    if Placement::current().is_hash() { hash } else { slots::with_slot(hash, part) }
 }
 
 /// The part of a key that decides its place: the text in the first `{...}` if there is one and it is not empty.

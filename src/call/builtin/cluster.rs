@@ -1,28 +1,11 @@
-//! Computes the hash slots by which Redis Cluster clients choose a node, and defines the `CLUSTER` commands.
+//! Defines the `CLUSTER` commands.
 //!
-//! Slots only spread requests: keys are placed by their own hash (`key`), and every node answers for every key.
-//!
-//! Lives here: the slot of a key, the definitions of `CLUSTER`. Not here: which node has which slots
-//! (`node::redis::server::cluster`).
-//! The rule is that of the *Redis cluster specification*, "Key distribution model"; names and flags are those of Redis 7.2.
-
-use crc::{CRC_16_XMODEM, Crc};
+//! Lives here: their definitions. Not here: the slot of a key (`key::slots`), which node has which slots (`node::redis::server::cluster`).
+//! Names and flags are those of Redis 7.2.
 
 use super::query::{Cluster, Query};
 use crate::call::definition::{Definition, Group};
 use crate::call::flag;
-
-pub(crate) const SLOTS_COUNT: u16 = 16_384;
-
-/// Returns the slot of a key's name, or of its `{tag}`.
-pub(crate) fn slot_of(name: &[u8]) -> u16 {
-    static CRC16: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
-    let tag = memchr::memchr(b'{', name).and_then(|open| {
-        let rest = &name[open + 1..];
-        Some(&rest[..memchr::memchr(b'}', rest)?])
-    });
-    CRC16.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(name)) % SLOTS_COUNT
-}
 
 const fn shows(name: &'static str, arity: i8, query: Cluster) -> Definition {
     Group::Cluster.query(name, arity, flag::STALE, Query::Cluster(query)).categories("")

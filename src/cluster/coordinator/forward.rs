@@ -18,7 +18,7 @@ use crate::cluster::reply::{self, reject};
 use crate::cluster::state::operations::{OpState, OperationId, PlainRef, PlainRequest, Stage};
 use crate::cluster::state::requests::Forward;
 use crate::cluster::txn::locks;
-use crate::cluster::{Cluster, Mistake, Origin, PeerRequest, Turn, heartbeat, mixed_versions};
+use crate::cluster::{Cluster, Mistake, Origin, PeerRequest, Turn, heartbeat, known_scripts, mixed_versions};
 use crate::command::{Call, Command, Effect, Error, Value, Verb};
 use crate::limits;
 use crate::peer::frame::{Frame, FrameError, Kind, RefusedFlags};
@@ -75,8 +75,11 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
         write.reply.clear();
     }
     let (hops, life_ms) = (op.hops + 1, op.deadline - moment.at);
-    op.sent_clock = moment.stamp.clock;
+    let is_first_try = std::mem::replace(&mut op.sent_clock, moment.stamp.clock.max(Version::from_bits(1))).is_none();
     let (repeated_since, meta, value) = (op.repeated_since, op.stored.meta(), op.stored.value());
+    // An earlier try may have been rejected for an unknown script.
+    let abridged = is_first_try.then(|| known_scripts::abridge(turn.engine, links, link, meta, value)).flatten();
+    let (is_abridged, value) = (abridged.is_some(), abridged.as_deref().map_or(value, Value::Bytes));
     let passed_on = match op.origin {
         Origin::Peer(PeerRequest { node: Some(node), .. }) => view.node(node).map(|node| node.node_hash),
         _ => None,
@@ -84,7 +87,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
     // The command must end within its own life, and within that of its request.
     let left_ms = life_ms.min((op.started_at + limits::PEER_OPERATION_MS_MAX) - moment.at);
     let transfer_ms = links::transfer_ms(value).min(left_ms.saturating_sub(limits::PEER_LEASE_MS));
-    let command = Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, meta, value };
+    let command = Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, is_abridged, meta, value };
     requests.execute(links, link, id, command, moment);
     coalesce::on_forwarded(turn, id, ahead_count);
 }
@@ -102,7 +105,10 @@ pub(super) fn send_plain(
     let moment = turn.moment();
     let is_open = turn.cluster.links.link(link).state == LinkState::Up && has_room(turn.cluster, link);
     let Cluster { operations, links, requests, figures, .. } = &mut *turn.cluster;
-    let is_understood = !matches!(command.verb, Verb::Call(_)) || links.other_tables(link).is_none();
+    let is_understood = match command.verb {
+        Verb::Call(call) => links.other_tables(link).is_none() && !known_scripts::may_abridge(call, command.value),
+        _ => true,
+    };
     if !(is_open && is_understood && (command.verb.effect() == Effect::Pure || links.may_execute(link, moment.at))) {
         return false;
     }
@@ -116,6 +122,7 @@ pub(super) fn send_plain(
         transfer_ms: 0,
         repeated_since: Version::NONE,
         passed_on: None,
+        is_abridged: false,
         meta: encoded.meta,
         value: command.value,
     };

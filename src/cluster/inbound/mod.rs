@@ -30,7 +30,7 @@ use super::near_cache::invalidation;
 use super::replication::{anti_entropy, receive, send, uses};
 use super::reply::reject::{follows_refused, refuse, refuse_key};
 use super::state::operations::Passage;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash, heartbeat};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash, heartbeat, known_scripts};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Item, Reply, Value, Verb};
@@ -115,6 +115,9 @@ pub(super) fn serve(
     let is_patient = turn.is_planted(Mistake::DeadlineIgnored);
     let from = PeerRequest { deadline: if is_patient { Monotonic::NEVER } else { from.deadline }, ..from };
     match frame.head.kind {
+        Kind::Execute if ExecuteFlags::ABRIDGED.is_in(&frame.head) && !matches!(frame.value, Value::Dropped { .. }) => {
+            serve_abridged(turn, from, frame, others, output)
+        }
         Kind::Execute => {
             let (repeated_since, passed_on, meta) = frame::read_history(frame.head.flags, frame.meta, turn.horizon())?;
             // The original sender is up, though it may not have made contact yet. It may have a newer version for this node.
@@ -163,6 +166,23 @@ pub(super) fn serve(
         Kind::Missing => serve_missing(turn, from, frame, output),
         _ => Err(FrameError("an answer where a request was expected")),
     }
+}
+
+/// Serves a command that lacks the texts of its scripts, or rejects it if one of them is unknown here.
+fn serve_abridged(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    others: &mut dyn OtherCores,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let Some(value) = known_scripts::restore(turn.engine, &frame.value.joined()) else {
+        let (.., meta) = frame::read_history(frame.head.flags, frame.meta, turn.horizon())?;
+        refuse_key(turn, from, frame::read_execute(meta, frame.value)?.command.key.whole_hash(), output);
+        return Ok(());
+    };
+    let head = frame::Head { flags: frame.head.flags & !ExecuteFlags::ABRIDGED.bits(), value_bytes: value.len(), ..frame.head };
+    serve(turn, from, &Frame { head, meta: frame.meta, value: Value::Bytes(&value) }, others, output)
 }
 
 /// Serves the announcement of partitions that a node is about to send whole. The response follows when their old items are

@@ -5,6 +5,7 @@
 //!
 //! Lives here: these fields. Not here: the changes of state (`links`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::congestion::Congestion;
@@ -35,6 +36,10 @@ pub(super) struct Activity {
     pub other_tables: Option<Arc<Agreement>>,
     /// By its last handshake, the other core takes `Feature::BatchedCopies`.
     pub takes_batched_copies: bool,
+    /// The same for `Feature::Units`.
+    pub takes_units: bool,
+    /// The ids of the scripts whose texts have crossed it; `None` without `Feature::KnownScripts`.
+    pub sent_scripts: Option<BTreeSet<u64>>,
     /// From then on, reads of other cores' keys may go over it: see `cross_core`.
     pub shares_from: Monotonic,
     /// It stands in `LinkOutputs::ready`.
@@ -118,6 +123,8 @@ impl Activity {
             outgoing: SendBuffer::default(),
             other_tables: None,
             takes_batched_copies: false,
+            takes_units: false,
+            sent_scripts: None,
             shares_from: Monotonic::NEVER,
             is_ready: false,
             is_relaying: false,

@@ -319,6 +319,9 @@ impl Links {
         let target = self.activity_mut(link);
         target.other_tables = (!agreement.has_equal_tables()).then(|| agreement.clone());
         target.takes_batched_copies = agreement.has(Feature::BatchedCopies);
+        target.takes_units = agreement.has(Feature::Units);
+        // The translation of command numbers needs a command's whole words.
+        target.sent_scripts = (agreement.has(Feature::KnownScripts) && agreement.has_equal_tables()).then(Default::default);
         target.shares_from = if agreement.has(Feature::SharedLinks) { Monotonic::LONG_AGO } else { Monotonic::NEVER };
         self.handle_agreement(self.link(link).node, identity, agreement);
     }

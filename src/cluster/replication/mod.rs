@@ -59,6 +59,17 @@ pub(super) fn copy_command(turn: &mut Turn<'_>, id: OperationId, command: &Comma
     await_copies(turn, id, is_unsure);
 }
 
+/// Runs `send`, and has each node get the replicas that it sends for this routing hash as one unit.
+pub(super) fn as_unit(turn: &mut Turn<'_>, hash: u64, send: impl FnOnce(&mut Turn<'_>)) {
+    let Choice { chosen, .. } = choose(turn, hash, &[]);
+    let pending = next_owners(turn, hash).into_iter().filter(|&node| chosen.iter().all(|&(other, _)| other != node));
+    let mut links: Vec<LinkId> = pending.filter_map(|node| turn.reach(node, hash).link()).collect();
+    links.extend(chosen.iter().map(|&(_, link)| link));
+    let units: Vec<_> = links.into_iter().filter_map(|link| Some((link, turn.cluster.links.begin_unit(link)?))).collect();
+    send(turn);
+    units.into_iter().for_each(|(link, unit)| turn.cluster.links.end_unit(link, unit));
+}
+
 /// Chooses the nodes, and sends the replicas. Returns `Choice::is_unsure`.
 fn send_copies(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
     reply::pin(turn, id);

@@ -185,6 +185,8 @@ pub(in crate::cluster) struct Forward<'a> {
     pub(in crate::cluster) repeated_since: Version,
     /// The hash of the id of the node that it came from, if that is another node.
     pub(in crate::cluster) passed_on: Option<u64>,
+    /// The value lacks the texts of its scripts.
+    pub(in crate::cluster) is_abridged: bool,
     /// The meta of its `Execute`.
     pub(in crate::cluster) meta: &'a [u8],
     /// The command's value.
@@ -298,10 +300,10 @@ impl Requests {
         command: Forward<'_>,
         moment: Moment,
     ) {
-        let Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, meta, value } = command;
+        let Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, is_abridged, meta, value } = command;
         let translated = links.other_tables(link).and_then(|agreement| translate(agreement, meta, value));
         let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
-        let is_plain = repeated_since.is_none() && passed_on.is_none();
+        let is_plain = repeated_since.is_none() && passed_on.is_none() && !is_abridged;
         let heard_ms = links.heard_clock(link);
         links.on_command_sent(link);
         let (id, target) = self.expect(links, link, Purpose::Forward(request), moment.at);
@@ -391,10 +393,11 @@ impl Requests {
 /// Writes a command in a frame of its own.
 #[inline(never)]
 fn write_alone(target: &mut SendBuffer, id: u32, stamp: Stamp, command: Forward<'_>) {
-    let Forward { hops, follows, transfer_ms, repeated_since, passed_on, meta, value, .. } = command;
+    let Forward { hops, follows, transfer_ms, repeated_since, passed_on, is_abridged, meta, value, .. } = command;
     let flags = ExecuteFlags::FOLLOWS.when(follows).with_transfer(transfer_ms)
         | ExecuteFlags::REPEATED.when(repeated_since.is_some())
-        | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
+        | ExecuteFlags::PASSED_ON.when(passed_on.is_some())
+        | ExecuteFlags::ABRIDGED.when(is_abridged);
     frame::write(target.in_order(), (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
         if repeated_since.is_some() {
             frame::write_version(repeated_since, output);

@@ -2,13 +2,14 @@
 //! write.
 //!
 //! ```text
-//!   LMOVE {q}a {q}b --execute--> | replica of {q}b | replica of {q}a | --one link, one turn--> other owners --all acks--> reply
+//!   LMOVE {q}a {q}b --execute--> | replica of {q}b | replica of {q}a | --one link, one unit--> other owners --all acks--> reply
 //!                                  gains             loses
 //! ```
 //!
 //! Each replica is a request of its own in the chain of its key, so reads wait for it and hints are kept as for any write. It is
-//! never executed again: if it meets a newer version, the group ends with "may have been executed". Keys that gain elements are
-//! sent first, so a link that breaks between two frames duplicates an element. A replica that is sent in parts would be
+//! never executed again: if it meets a newer version, the group ends with "may have been executed". The replicas form a unit
+//! (`peer::frame::units`), so another owner gets all or none. Where they cannot, as for an older node, a link that breaks between two
+//! frames duplicates an element, because keys that gain elements are sent first. A replica that is sent in parts would be
 //! overtaken; then the keys that lose elements stay locked until it has arrived.
 //!
 //! The keys of a script are known only after it has run. The change in a key's length shows whether it gains or loses.
@@ -175,7 +176,16 @@ pub(in crate::cluster) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64,
         postponed: Vec::new(),
     };
     reply::end(turn, id);
-    let mut slow_flow = None;
+    match members {
+        [] | [_] => copy_members(turn, &mut group, members),
+        _ => replication::as_unit(turn, group.hash, |turn| copy_members(turn, &mut group, members)),
+    }
+    turn.cluster.groups.0.push(group);
+}
+
+/// Releases the locks of a group's keys, and sends or postpones the replicas of those that it has written.
+fn copy_members(turn: &mut Turn<'_>, group: &mut Group, members: &[Member]) {
+    let (token, mut slow_flow) = (group.token, None);
     for member in members {
         let key_hash = member.name.hash();
         locks::release(turn, key_hash, token);
@@ -204,7 +214,6 @@ pub(in crate::cluster) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64,
             replication::copy(turn, copy);
         }
     }
-    turn.cluster.groups.0.push(group);
 }
 
 /// The new version of a key that the group has written, and whether its replica takes several frames.

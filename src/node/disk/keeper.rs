@@ -17,7 +17,7 @@ use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
 use super::status::Published;
 use super::tier::Tiering;
-use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, numbers, recovery, snapshots};
+use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, recovery, snapshots};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::flash::Flash;
@@ -206,7 +206,7 @@ impl Keeper {
     /// The layout of the files that this node writes now.
     pub(super) fn layout(&self) -> Layout {
         let options = &self.config.options;
-        Layout { cores: options.cores, buckets: options.buckets, places: numbers::places(self.databases) }
+        Layout::of(options, self.databases)
     }
 
     pub(super) fn cores(&self) -> Result<&Cores, String> {

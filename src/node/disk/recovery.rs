@@ -203,6 +203,7 @@ fn create_log(keeper: &mut Keeper, stage: &Stage, former_cores: Option<u16>) -> 
 /// Refuses options with which the folder's items would be ignored.
 fn check_mode(path: &Path, state: &State, disk: &DiskOptions) -> Result<(), String> {
     let place = path.display();
+    super::state::check_placement(state.placement()).map_err(|fault| format!("--data_dir {place} {fault}."))?;
     if disk.memory_file.is_some() && state.has_items() {
         return Err(format!(
             "--data_dir {place} holds items, which --memory_file would ignore; give --durability instead, or another folder."

@@ -4,6 +4,8 @@
 //!   pbcache data 4 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
 //! ```
 //!
+//! With `--placement slots` the format's number is 100 higher, so that older releases refuse the folder.
+//!
 //! A log or a snapshot exists from the moment at which `state` names it. The file is replaced as a whole, so a crash leaves the old items
 //! or the new ones.
 //!
@@ -19,9 +21,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Fsync;
+use crate::call::databases::Databases;
 use crate::disk::{End, EpochEnd, FORMAT, Origin, Reader, common_ends};
+use crate::key::slots::Placement;
 use crate::limits;
 use crate::node::flash::SavedTier;
+use crate::node::options::Options;
 use crate::node::ring::RingPlan;
 use crate::runtime::os::disk_files::Files;
 
@@ -88,6 +93,8 @@ pub struct Layout {
     pub buckets: u32,
     /// The place of each database, by its number.
     pub places: Vec<u8>,
+    #[serde(default, skip_serializing_if = "Placement::is_hash")]
+    pub(crate) placement: Placement,
 }
 
 impl State {
@@ -125,13 +132,20 @@ impl State {
         self.log.is_some() || self.snapshot.is_some()
     }
 
+    /// The placement of its items; `None` without any.
+    pub(crate) fn placement(&self) -> Option<Placement> {
+        let log = self.log.as_ref().map(|log| log.layout.placement);
+        log.or(self.snapshot.as_ref().map(|snapshot| snapshot.layout.placement))
+    }
+
     /// The same owner, without items.
     pub fn emptied(&self) -> Self {
         Self { log: None, snapshot: None, cold_reason: None, flash: None, ..self.clone() }
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
-        let lines = format!("{MAGIC}{FORMAT}\n{}\n", serde_json::to_string(self)?);
+        let format = u32::from(FORMAT) + if self.placement() == Some(Placement::Slots) { SLOTS_FORMAT_OFFSET } else { 0 };
+        let lines = format!("{MAGIC}{format}\n{}\n", serde_json::to_string(self)?);
         Ok(format!("{lines}{}", digest(lines.as_bytes())).into_bytes())
     }
 
@@ -148,7 +162,7 @@ impl State {
         };
         let (format, rest) = rest.split_once('\n').ok_or_else(damaged)?;
         let format: u32 = format.parse().map_err(|_| damaged())?;
-        if format > u32::from(FORMAT) {
+        if format.checked_sub(SLOTS_FORMAT_OFFSET).unwrap_or(format) > u32::from(FORMAT) {
             return Err(format!(
                 "was written by a newer pbcache (format {format}), and this one reads up to format {FORMAT}; use the newer release"
             ));
@@ -242,6 +256,12 @@ impl Snapshot {
 }
 
 impl Layout {
+    /// The layout of a running node.
+    pub(super) fn of(options: &Options, databases: &Databases) -> Self {
+        let (places, placement) = (super::numbers::places(databases), Placement::current());
+        Self { cores: options.cores, buckets: options.buckets, places, placement }
+    }
+
     /// The head of one core's files.
     pub fn origin(&self, generation: u32, core: u16) -> Origin {
         Origin { generation, core, cores: self.cores, buckets: self.buckets }
@@ -262,11 +282,23 @@ impl Layout {
     }
 }
 
+/// Refuses items of another placement: their flushes and deletes are recorded by core and partition. The error continues a sentence that
+/// begins with a path.
+pub(super) fn check_placement(stored: Option<Placement>) -> Result<(), String> {
+    match stored.filter(|&stored| stored != Placement::current()) {
+        None => Ok(()),
+        Some(stored) => {
+            Err(format!("holds items of --placement {}; give that, and move them with `pbcache export`", stored.name()))
+        }
+    }
+}
+
 fn digest(bytes: &[u8]) -> String {
     format!("{:016x}\n", xxh3_64(bytes))
 }
 
 const MAGIC: &str = "pbcache data ";
+const SLOTS_FORMAT_OFFSET: u32 = 100;
 pub const FILE_NAME: &str = "state";
 pub const NEXT_NAME: &str = "state.new";
 pub const LOG_FOLDER: &str = "log";
@@ -280,8 +312,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_state_with_slots_has_a_format_that_older_releases_refuse() {
+        let layout = Layout { cores: 1, buckets: 4096, places: vec![0], placement: Placement::Slots };
+        let state = State { snapshot: Some(Snapshot { number: None, unix_s: 7, layout }), ..State::default() };
+        let text = String::from_utf8(state.encode().unwrap()).unwrap();
+        assert!(text.starts_with("pbcache data 105\n") && text.contains(r#""places":[0],"placement":"slots"}"#), "{text}");
+        assert_eq!(State::decode(text.as_bytes()), Ok(state));
+        assert!(State::decode(text.replace("105", "106").as_bytes()).unwrap_err().contains("newer"));
+    }
+
+    #[test]
     fn a_state_that_is_cut_or_has_a_flipped_bit_is_refused() {
-        let layout = Layout { cores: 2, buckets: 7, places: vec![1, 0, 130] };
+        let layout = Layout { cores: 2, buckets: 7, places: vec![1, 0, 130], placement: Placement::Hash };
         let cuts = vec![Cut { file: 2, frames: 9 }];
         let log = Some(Generation { number: 3, layout, ordered: Some(Fsync::Always), ends: vec![5, 0], cuts });
         let state = State { node: "a".into(), log, cold_reason: Some("two\nlines".into()), ..State::default() };

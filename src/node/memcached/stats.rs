@@ -322,6 +322,7 @@ pub fn shards(cores: &[CoreFigures], options: &Options) -> Lines {
     let mut lines = Lines::new();
     lines.push(("cores".into(), options.cores.to_string()));
     lines.push(("buckets".into(), options.buckets.to_string()));
+    lines.push(("placement".into(), crate::key::slots::Placement::current().name().into()));
     for (index, core) in cores.iter().enumerate() {
         let listening = options.addresses.first().map_or(0, SocketAddr::port);
         let port = options.shard_ports.map_or(listening, |base| base + index as u16);
@@ -709,7 +710,7 @@ mod tests {
         // The same for `with_crossing`.
         expected.push("crossing");
         // The same for `RingOptions::settings`.
-        expected.extend(["expect_nodes", "left_file", "failure_timeout", "minority"]);
+        expected.extend(["expect_nodes", "left_file", "failure_timeout", "minority", "placement"]);
         // The same for `ordered::figures::with_settings`.
         expected.extend(["ordered_prefix", "ordered_memory", "ordered_copies", "ordered_reads", "ordered_ack"]);
         let mut hidden: Vec<&str> = hidden.collect();

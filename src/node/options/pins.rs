@@ -55,6 +55,12 @@ pub(super) fn checked(values: &Values<'_>, options: &Options) -> Result<Pinned, 
             _ if !(1..=NUMBER_MAX).contains(&number) => {
                 return refused(format!("cannot pin database {number}; give a number from 1 to {NUMBER_MAX}"));
             }
+            // Its 4,096 hash tags would take most of so few buckets, and all other keys in them.
+            _ if !super::ring::placement(values).is_hash() => {
+                return refused(format!(
+                    "cannot pin database {number} with --placement slots; use {number}=together, or pin keys"
+                ));
+            }
             _ if is_together => {
                 return refused(format!("has {number}=together, which can be pinned as it is; leave {word} out"));
             }

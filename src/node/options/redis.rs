@@ -26,7 +26,7 @@ pub(super) const NAMES: &[&str] = &[
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedisOptions {
-    /// `--redis_cluster even`.
+    /// `--redis_cluster even`, or `--placement slots`.
     pub is_cluster: bool,
     /// `--redis_events ring`.
     pub has_ring_events: bool,
@@ -77,8 +77,11 @@ pub(crate) struct Directive {
 impl RedisOptions {
     /// Some settings change `options`, so their relations are checked afterwards.
     pub(super) fn checked(values: &Values<'_>, conf: RedisConf, options: &mut Options) -> Result<Self, Mistake> {
-        let is_cluster = values.number("redis_cluster") == 1;
         let has_port = options.redis_port.is_some() || (options.protocols == Protocols::Any && !options.addresses.is_empty());
+        let is_cluster = match values.text("redis_cluster") {
+            Some(_) => values.number("redis_cluster") == 1,
+            None => has_port && !super::ring::placement(values).is_hash(),
+        };
         if is_cluster && !has_port {
             let sentence = "option --redis_cluster needs a TCP port for Redis clients; add --redis_port.";
             return conflict(&["redis_cluster"], sentence.into());

@@ -1,4 +1,5 @@
-//! The options of a ring that a supervisor runs: its founding, a leave that lasts, the failure timeout, and a minority's answers.
+//! The options of a ring that a supervisor runs: its founding, a leave that lasts, the failure timeout, and a minority's answers. Also
+//! its placement.
 //!
 //! Lives here: their checks. Not here: names and bounds (`table`), their effect (`ring::founding`, `ring::left_file`, `cluster::links`).
 
@@ -8,10 +9,11 @@ use super::Options;
 use super::mistakes::{Mistake, conflict};
 use super::values::Values;
 use crate::cluster::Cluster;
+use crate::key::slots::{Placement, SLOTS_COUNT};
 use crate::limits;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] = &["expect_nodes", "left_file", "failure_timeout", "minority"];
+pub(super) const NAMES: &[&str] = &["expect_nodes", "left_file", "failure_timeout", "minority", "placement"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RingOptions {
@@ -23,6 +25,7 @@ pub(crate) struct RingOptions {
     pub failure_timeout_ms: u64,
     /// `--minority serve`.
     pub serves_in_minority: bool,
+    pub placement: Placement,
 }
 
 impl Default for RingOptions {
@@ -33,6 +36,7 @@ impl Default for RingOptions {
             drain_delay_ms: 0,
             failure_timeout_ms: limits::PEER_SILENCE_MS_MAX,
             serves_in_minority: false,
+            placement: Placement::Hash,
         }
     }
 }
@@ -53,8 +57,14 @@ impl RingOptions {
         if left_file.is_some() && options.joins.is_empty() {
             return conflict(&["left_file"], "option --left_file keeps a node from joining, and needs --join; add it.".into());
         }
+        let placement = placement(values);
+        if placement == Placement::Slots && !u32::from(SLOTS_COUNT).is_multiple_of(options.buckets) {
+            let sentence = "option --placement slots needs buckets of whole slots; give --buckets a power of two up to 16384.";
+            return conflict(&["buckets", "placement"], sentence.into());
+        }
         Ok(Self {
             expected_count,
+            placement,
             left_file,
             drain_delay_ms: u64::from(options.drain_delay_s) * 1000,
             failure_timeout_ms: values.number("failure_timeout"),
@@ -69,12 +79,26 @@ impl RingOptions {
     }
 
     /// The lines of `stats settings`.
-    pub(crate) fn settings(&self) -> [(String, String); 4] {
+    pub(crate) fn settings(&self) -> [(String, String); 5] {
         [
             ("pbcache_expect_nodes".into(), self.expected_count.map_or("none".into(), |count| count.to_string())),
             ("pbcache_left_file".into(), if self.left_file.is_some() { "given" } else { "none" }.into()),
             ("pbcache_failure_timeout".into(), self.failure_timeout_ms.to_string()),
             ("pbcache_minority".into(), if self.serves_in_minority { "serve" } else { "refuse" }.into()),
+            ("pbcache_placement".into(), self.placement.name().into()),
         ]
     }
 }
+
+pub(super) fn placement(values: &Values<'_>) -> Placement {
+    if values.number("placement") == 1 { Placement::Slots } else { Placement::Hash }
+}
+
+pub(super) fn buckets(values: &Values<'_>) -> u32 {
+    let is_default = placement(values) == Placement::Slots && values.text("buckets").is_none();
+    if is_default { SLOT_BUCKETS_COUNT } else { values.number("buckets") as u32 }
+}
+
+/// The default of `--buckets` with `--placement slots`. The shares of three nodes then differ by about 2 %, and `CLUSTER SLOTS` lists about
+/// 2,700 ranges; four times as many buckets would halve the first figure.
+const SLOT_BUCKETS_COUNT: u32 = 4096;

@@ -313,7 +313,10 @@ pub const ROWS: &[Row] = &[
         .doc("Encrypt all TCP connections between this node and others. Needs --cluster_secret_file, and no certificate."),
     row(RING, "buckets", One("COUNT"), "10000000")
         .bounds(Number(1, u32::MAX as u64))
-        .doc("Number of hash buckets that the ring divides among its nodes. Must be the same on all nodes."),
+        .doc("Number of hash buckets that the ring divides among its nodes. Must be the same on all nodes. With --placement slots it is a power of two up to 16384, and 4096 by default."),
+    row(RING, "placement", One("RULE"), "hash")
+        .bounds(Words(&["hash", "slots"]))
+        .doc("How keys are mapped to buckets. With `slots`, owners follow the slots of Redis Cluster, so that cluster clients reach them directly, and --redis_cluster is on by default. Must be the same on all nodes, and cannot change while they hold items."),
     row(RING, "redundancy", One("REPLICAS"), "1")
         .also(&["redudancy"])
         .bounds(Number(1, 16))
@@ -496,7 +499,7 @@ pub const ROWS: &[Row] = &[
         .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `ordered` makes it strongly consistent, through Raft. `pinned` lets `pbcache ring pin` place it (databases 1 to 10), and `prefix=TEXT` routes memcached and HTTP keys with that prefix to a pinned database. Database 0 allows only `keep`."),
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
-        .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),
+        .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots, or with --placement slots with the slots that they own. Any node still answers for every key."),
     row(PROTOCOL, "redis_events", One("SCOPE"), "node")
         .bounds(Words(&["node", "ring"]))
         .doc("Which subscribers get a node's keyspace events: its own, or those of the whole ring. With `ring`, CONFIG SET notify-keyspace-events reaches all nodes too. Give all nodes the same value."),

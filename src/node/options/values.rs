@@ -80,7 +80,7 @@ impl<'a> Values<'a> {
             unix_mask: self.number("unix_mask") as u32,
             shard_ports: self.text("shard_ports").map(|_| self.number("shard_ports") as u16),
             listen_backlog: self.number("listen_backlog") as u32,
-            buckets: self.number("buckets") as u32,
+            buckets: super::ring::buckets(self),
             redundancy: self.number("redundancy") as u8,
             ringnodes: self.ringnodes()?,
             joins: self.joins()?,

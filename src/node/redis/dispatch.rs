@@ -151,7 +151,7 @@ fn walk(
     let sight = Sight::of(node, redis, Some(request.ticket.descriptor)).ok().filter(|_| has_slots);
     let keyspace = redis.keyspace.clone();
     on_worker(redis, question, request, move |place, words, answer| {
-        keyspace.execute(query, place, sight.map(|sight| sight.own_slots()), &words[1..], answer)
+        keyspace.execute(query, place, sight.map(|sight| sight.own_share()), &words[1..], answer)
     })
 }
 

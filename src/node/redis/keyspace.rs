@@ -22,12 +22,12 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use self::exact::Tellers;
+pub(super) use self::share::Share;
 use self::stages::Stages;
 use super::super::control::Cores;
 use super::definitions::query_of;
 use super::key_counts::Census;
 use super::{Done, NO_INTEGER, Refusal, SYNTAX, unknown, written};
-use crate::call::builtin::cluster::{SLOTS_COUNT, slot_of};
 use crate::call::builtin::query::{self, Query};
 use crate::call::{Answer, Registry, parse_integer};
 use crate::cluster::Cluster;
@@ -47,6 +47,7 @@ mod exact;
 mod flush;
 pub(super) mod losers;
 mod random;
+mod share;
 mod stages;
 
 old_paths!(node::redis::keyspace);
@@ -73,9 +74,9 @@ pub struct Look {
     pattern: Option<Vec<u8>>,
     /// Only those of this type.
     kind: Option<String>,
-    /// Only keys of these slots are named and counted. A node of an older release does not know this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    slots: Option<Range<u16>>,
+    /// Only keys of these slots are named and counted.
+    #[serde(flatten)]
+    share: Share,
     /// The keys are about to be deleted: loads under way must not be stored. A node of an older release has no loads.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ends_loads: bool,
@@ -138,10 +139,6 @@ impl Look {
         let is_literal = tag.len() > 2 && !tag.iter().any(|byte| b"*?[\\".contains(byte));
         Key::named(tag, self.names_of?).filter(|_| is_literal).map(|key| key.hash)
     }
-
-    fn is_in_slots(&self, name: &[u8]) -> bool {
-        self.slots.as_ref().is_none_or(|slots| slots.contains(&slot_of(name)))
-    }
 }
 
 impl Keyspace {
@@ -163,24 +160,23 @@ impl Keyspace {
         })
     }
 
-    /// With `slots`, SCAN, KEYS and DBSIZE see only the keys of these.
+    /// With a `share`, SCAN, KEYS and DBSIZE see only the keys of its slots.
     pub(super) fn execute(
         &self,
         query: query::Keyspace,
         database: u8,
-        slots: Option<Range<u16>>,
+        share: Option<Share>,
         words: &[&[u8]],
         answer: &mut Answer<'_>,
     ) -> Done {
         if self.cores.shared.databases.ordered.has(database) {
             return Err(crate::call::databases::hash_tag::NOT_ALONE.into());
         }
-        let slots = slots.unwrap_or(0..SLOTS_COUNT);
-        let look = Look { names_of: Some(database), slots: some_of(slots.clone()), ..Look::default() };
+        let look = Look { names_of: Some(database), share: share.unwrap_or_default(), ..Look::default() };
         match query {
             query::Keyspace::Scan => self.scan(look, words, answer)?,
             query::Keyspace::Keys => self.keys(&Look { pattern: Some(words[0].to_vec()), ..look }, usize::MAX, answer)?,
-            query::Keyspace::DbSize => answer.integer(self.count_in(database, slots)? as i64),
+            query::Keyspace::DbSize => answer.integer(self.count_in(database, look.share)? as i64),
             query::Keyspace::RandomKey => match self.random(&look)? {
                 Some(name) => answer.bulk(&name),
                 None => answer.null(),
@@ -253,6 +249,10 @@ impl Keyspace {
 
     /// A step of a scan whose cursor names a stage.
     fn scan_stage(&self, view: &View, stages: Stages, look: Look, mut place: RingCursor) -> Result<Step, Refusal> {
+        let only = view.nodes.iter().position(|node| node.peer == view.me).filter(|_| look.share.is_own);
+        if let Some(own) = only.filter(|&own| own != place.node) {
+            place = RingCursor::start_of(own);
+        }
         let mut stage = stages.stage(place.node);
         let Some(owner) = view.nodes.get(stage.owner) else { return self.scan_node(look, place) };
         let is_down = |node: &Node| node.peer != view.me && self.is_away(node.peer);
@@ -266,20 +266,17 @@ impl Keyspace {
             None if owner.peer == view.me => self.look_here(&look),
             None => self.look_there(owner, &look)?,
         };
-        Ok(Step::new(found, place, stages.after(stage).map(|next| stages.number(next))))
+        Ok(Step::new(found, place, stages.after(stage).filter(|_| only.is_none()).map(|next| stages.number(next))))
     }
 
     /// `CLUSTER GETKEYSINSLOT`.
     pub(super) fn keys_in(&self, database: u8, slot: u16, count_max: usize, answer: &mut Answer<'_>) -> Done {
-        self.keys(&Look { names_of: Some(database), slots: Some(slot..slot + 1), ..Look::default() }, count_max, answer)
+        self.keys(&Look { names_of: Some(database), share: Share::of_slot(slot), ..Look::default() }, count_max, answer)
     }
 
     /// How many keys of a database these slots have.
-    pub(super) fn count_in(&self, database: u8, slots: Range<u16>) -> Result<u64, Refusal> {
-        let tallies = match some_of(slots) {
-            None => self.tallies()?,
-            slots => self.count(&Look { slots, ..Look::default() })?,
-        };
+    pub(super) fn count_in(&self, database: u8, share: Share) -> Result<u64, Refusal> {
+        let tallies = if share.is_all() { self.tallies()? } else { self.count(&Look { share, ..Look::default() })? };
         Ok(tallies.get(&database).map_or(0, |tally| tally.keys))
     }
 
@@ -424,7 +421,7 @@ impl Keyspace {
         Ok(false)
     }
 
-    /// One walk over all nodes. `None` if it is void, or meets a node that is filling before `agree` has listed those.
+    /// One walk over all nodes, side by side. `None` if it is void, or meets a node that is filling before `agree` has listed those.
     fn walk<T: Default>(
         &self,
         view: Option<&View>,
@@ -432,24 +429,26 @@ impl Keyspace {
         (tellers, is_agreed): (&Tellers, bool),
         take: &mut impl FnMut(&mut T, Matches) -> bool,
     ) -> Result<Option<T>, Refusal> {
-        let only = view.zip(look.only_hash()).and_then(|(view, hash)| tellers.of(view, hash));
+        let is_own = look.share.is_own && tellers.filling.is_empty();
+        let only = view.and_then(|view| look.only_hash().map_or(is_own.then_some(view.me), |hash| tellers.of(view, hash)));
         let asked = |view| serving(view, tellers).filter(|(node, _)| only.is_none_or(|only| only == node.peer));
         let others: Vec<Option<&Node>> =
             view.map_or(vec![None], |view| asked(view).map(|(node, is_own)| (!is_own).then_some(node)).collect());
-        let mut all = T::default();
-        for other in others {
-            let mut look = Look { budget: LOOKS_MAX, tellers: Some(tellers.clone()), ..look.clone() };
-            loop {
-                let found = other.map_or_else(|| Ok(self.look_here(&look)), |node| self.look_there(node, &look))?;
+        let first = Look { budget: LOOKS_MAX, tellers: Some(tellers.clone()), ..look.clone() };
+        let (mut all, mut open): (T, Vec<_>) = (T::default(), others.into_iter().map(|other| (other, first.clone())).collect());
+        while !open.is_empty() {
+            let pieces = rpc::at_once(&open, |(other, look)| {
+                Some(other.map_or_else(|| Ok(self.look_here(look)), |node| self.look_there(node, look)))
+            });
+            for ((other, look), found) in std::mem::take(&mut open).into_iter().zip(pieces.into_iter().flatten()) {
+                let found = found?;
                 if found.is_void || (found.is_filling && !is_agreed) {
                     return Ok(None);
                 }
-                let next = found.next;
+                open.extend(found.next.map(|(core, spot)| (other, Look { core, spot, ..look })));
                 if !take(&mut all, found) {
                     return Ok(Some(all));
                 }
-                let Some((core, spot)) = next else { break };
-                (look.core, look.spot) = (core, spot);
             }
         }
         Ok(Some(all))
@@ -476,10 +475,10 @@ impl Keyspace {
         let Some(client) = self.rpc_client() else { return Ok(Matches::default()) };
         let asked = serde_json::to_vec(look).map_err(|error| format!("ERR {error}"))?;
         let unclear = |why: String| format!("ERR the node {} does not tell of its keys: {why}", node.entry.id.as_str());
-        match client.call(&node.entry.address, Request::ScanKeys(&asked)) {
+        match self.published.connections.call(&client, &node.entry.address, Request::ScanKeys(&asked)) {
             Ok(rpc::PeerReply::Text(text)) => {
                 let mut found: Matches = serde_json::from_str(&text).map_err(|error| unclear(error.to_string()))?;
-                found.names.retain(|name| look.is_in_slots(name));
+                found.names.retain(|name| look.share.contains(name));
                 Ok(found)
             }
             Ok(rpc::PeerReply::Refused(why)) => Err(unclear(why)),
@@ -561,7 +560,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
         steps += budget;
         let mut visit = |entry: Entry<'_>| {
             let (database, name) = database_of(entry.key);
-            if !look.is_in_slots(name) || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, look, entry.key)) {
+            if !look.share.contains(name) || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, look, entry.key)) {
                 return;
             }
             let matches = look.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
@@ -613,11 +612,6 @@ fn serving<'a>(view: &'a View, tellers: &'a Tellers) -> impl Iterator<Item = (&'
 fn is_of_kind(core: &mut Core, (name, database): (&[u8], u8), kind: &str, registry: &Registry, now: Timestamp) -> bool {
     let own = core.context.shard.engine.kind_of_name(name, database, now);
     own.and_then(|own| registry.type_of(own)).is_some_and(|row| row.name == kind)
-}
-
-/// `None` for all slots: no key needs to be hashed then.
-fn some_of(slots: Range<u16>) -> Option<Range<u16>> {
-    (slots != (0..SLOTS_COUNT)).then_some(slots)
 }
 
 fn add(all: &mut BTreeMap<u8, Tally>, more: &BTreeMap<u8, Tally>) {

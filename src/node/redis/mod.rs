@@ -77,6 +77,8 @@ pub struct RedisState {
     cards: Arc<Cards>,
     /// `None` without `--redis_sentinel`.
     pub(super) sentinel: Option<Arc<Election>>,
+    /// `None` without `--placement slots`.
+    pub(super) slots_watch: Option<Arc<server::cluster::watch::Watch>>,
     delays: Delays,
     notes: Arc<jobs::Notes>,
 }
@@ -103,6 +105,7 @@ impl RedisState {
             syncs,
             cards,
             sentinel: None,
+            slots_watch: None,
             delays,
             notes: Arc::default(),
         }

@@ -99,7 +99,7 @@ impl<'a> Election<'a> {
             return Ok(Verdict::Waits(format!("--join has {} of {expected_count} addresses", places.len())));
         }
         // The digest stands where gossip has the ring's id, so the datagrams of a node with other addresses do not open.
-        let digest = key::routing_hash(format!("{} {}", self.options.cluster_name, listed(places.iter())).as_bytes());
+        let digest = key::plain_hash(format!("{} {}", self.options.cluster_name, listed(places.iter())).as_bytes());
         let (seal, round) = (Seal::new(self.key, &self.options.cluster_name, digest), random()?);
         for (index, &place) in (0..).zip(&places) {
             self.send(&seal, Datagram { is_answer: false, round, index, sender: self.own }, place);

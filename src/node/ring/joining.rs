@@ -227,7 +227,7 @@ fn found(options: &Options) -> Result<Table, StartError> {
 fn found_listed(options: &Options, listed: &[Entry]) -> Result<Table, StartError> {
     let mut ids: Vec<&str> = listed.iter().map(|entry| entry.id.as_str()).collect();
     ids.sort_unstable();
-    let ring_id = key::routing_hash(format!("{} {}", options.cluster_name, ids.join(" ")).as_bytes());
+    let ring_id = key::plain_hash(format!("{} {}", options.cluster_name, ids.join(" ")).as_bytes());
     let mut table = found(options)?;
     table = Table::new(RingRecord { ring_id, ..table.ring().clone() });
     for entry in listed {
@@ -377,7 +377,7 @@ fn check_ring(options: &Options, table: &Table) -> Result<(), StartError> {
     }
     if ring.buckets != options.buckets {
         return Err(StartError(format!(
-            "the ring has --buckets {}, this node {}; they must be equal.",
+            "the ring has --buckets {}, this node {}; they must be equal, and so must --placement.",
             ring.buckets, options.buckets
         )));
     }

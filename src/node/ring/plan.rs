@@ -55,7 +55,7 @@ impl RingPlan {
             buckets: options.buckets,
             tombstone_s: options.handoff_window_s.saturating_add(limits::TOMBSTONE_SLACK_S),
             // Where nodes come and go, nobody has a number of its own: by the id, two of them seldom have the same.
-            node: listed.map_or_else(|| key::routing_hash(self.setup.identity.id.as_bytes()) as u16, |index| index.0),
+            node: listed.map_or_else(|| key::plain_hash(self.setup.identity.id.as_bytes()) as u16, |index| index.0),
         }
     }
 
@@ -209,7 +209,8 @@ const CALLER_BYTES: usize = 4 * limits::MEMBER_TABLE_BYTES_MAX;
 
 /// As what this node calls itself to others.
 fn identity((options, databases): (&Options, u16), me: &NodeId, view: u64, redundancy: u8) -> Result<Identity, StartError> {
-    let digest = u128::from(databases) << limits::DATABASES_MAX;
+    let mark = if key::slots::Placement::current().is_hash() { 0 } else { crate::peer::agreement::SLOTS_MARK };
+    let digest = u128::from(databases ^ mark) << limits::DATABASES_MAX;
     Ok(Identity {
         cluster: options.cluster_name.clone(),
         id: me.as_str().into(),

@@ -30,7 +30,7 @@ pub struct Identity {
     /// Copies of every item, where an explicit list of nodes says so; 0 where the member table does.
     pub redundancy: u8,
     /// Databases whose keys lie together, a bit for each number: their keys have other names. Above them, 16 bits that stand for
-    /// the pinned and ordered databases, their prefixes and `--ordered_copies`: so every release refuses a node that differs in these.
+    /// the pinned and ordered databases, their prefixes, `--ordered_copies` and `--placement`: so every release refuses a node that differs in these.
     pub together: u128,
     /// Its cores.
     pub cores: u16,
@@ -51,6 +51,9 @@ pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), St
     }
     if a == b && local.incarnation != peer.incarnation {
         return Err(format!("{DOUBLE_ID} {a}; give one of them another --node_id or --advertise."));
+    }
+    if (local.together ^ peer.together) >> DATABASES_MAX == SLOTS_MARK.into() && local.buckets != 0 && peer.buckets != 0 {
+        return Err(format!("{a} and {b} differ in --placement; give both the same."));
     }
     if local.buckets != peer.buckets && local.buckets != 0 && peer.buckets != 0 {
         return Err(format!("{a} has --buckets {}, {b} has {}; they must be equal.", local.buckets, peer.buckets));
@@ -143,6 +146,9 @@ pub(in crate::peer) fn read(payload: &[u8]) -> Result<(Identity, &[u8]), FrameEr
     }
     Ok((Identity { cluster, id, incarnation, view, buckets, redundancy, together, cores, unix_ms, target_core }, reader.0))
 }
+
+/// Flips these of the 16 highest bits of `Identity::together` on a node with `--placement slots`.
+pub(crate) const SLOTS_MARK: u16 = 0x510f;
 
 /// Bytes of a nonce.
 pub const NONCE_BYTES: usize = 16;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              1          2              4      8        16        32         64         128
-//!   EXECUTE    time for the transfer ..         follows  repeated  passed on
+//!   EXECUTE    time for the transfer ..         follows  repeated  passed on  abridged
 //!   REPLY                                                                                more
 //!   REFUSED                                                                   overtaken
 //!   DONE       lease      log failed     clean  settled  gave all  whole      dropped
@@ -90,6 +90,8 @@ flags! {
         /// The sender forwards the command for another node. The meta begins with the hash of that node's id, after the version if
         /// there is one.
         PASSED_ON = 32,
+        /// The value names scripts by their SHA: see `cluster::known_scripts`. Sent only with `Feature::KnownScripts`.
+        ABRIDGED = 64,
     }
 
     /// Flags of a `Reply`.

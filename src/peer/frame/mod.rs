@@ -23,6 +23,7 @@ mod commands;
 mod copies;
 mod digests;
 mod flags;
+pub(in crate::peer) mod units;
 
 use crate::buffer::Buffer;
 use crate::call::Kind as ValueKind;
@@ -53,6 +54,7 @@ pub use flags::{
     VersionsFlags, part_uses,
 };
 pub(crate) use flags::{DoneFlags, TRANSFER_MS_MAX, TRANSFER_UNIT_MS};
+pub(crate) use units::OpenUnit;
 
 old_paths!(peer::frame);
 
@@ -122,6 +124,7 @@ kinds! {
     Change = 14,
     /// A part of a copy that is too long for one frame, or what has changed in those before it.
     Part = 15,
+    // 16 marks a unit: see `units`.
     /// To `Execute`: bytes of the client's protocol.
     Reply = 0x81,
     /// To `Put`, `Change` and `Part`.

@@ -140,6 +140,11 @@ fn refuse_with<'a>(session: &mut Session, mut conversation: Conversation, front:
     step
 }
 
+/// Whether `CLIENT REPLY` has turned the answer to the next request off.
+pub(crate) fn is_muted(session: &Session) -> bool {
+    session.conversation().quiet != super::Quiet::No
+}
+
 /// Whether further keys of a command are to come.
 pub(crate) fn is_between_keys(session: &Session) -> bool {
     matches!(session.conversation().stage, Stage::Keys(_))

@@ -111,6 +111,13 @@ pub fn peer_ip(fd: RawFd) -> Option<IpAddr> {
     SockRef::from(&socket).peer_addr().ok()?.as_socket().map(|address| address.ip().to_canonical())
 }
 
+/// The TCP port that a client has connected to.
+pub(crate) fn local_port(fd: RawFd) -> Option<u16> {
+    // SAFETY: as in `peer_ip`.
+    let socket = (fd >= 0).then(|| unsafe { BorrowedFd::borrow_raw(fd) })?;
+    SockRef::from(&socket).local_addr().ok()?.as_socket().map(|address| address.port())
+}
+
 /// The other end of a connection as Redis shows it: `1.2.3.4:5`, `[::1]:5`, or `unix:` and the path of the listener.
 pub(crate) fn peer_name(fd: RawFd) -> String {
     if fd < 0 {

@@ -9,6 +9,7 @@
 //! | `settings`, `users` | the values of `CONFIG SET`; the current user table |
 //! | `refusals` | `protected-mode`, the room for long requests, and the error for a client too many |
 //! | `stats`, `disk_watermarks` | each core's published statistics; its durable log position |
+//! | `slot_map` | the owners of the slots, for redirects |
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
 //! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
@@ -35,6 +36,7 @@ pub(crate) mod requests;
 pub(crate) mod sequencer_faults;
 pub(crate) mod services;
 pub(crate) mod settings;
+pub(crate) mod slot_map;
 pub(crate) mod stats;
 pub(super) mod steering;
 pub(crate) mod users;

@@ -127,6 +127,8 @@ pub struct Services {
     pub(crate) flash: std::sync::OnceLock<crate::runtime::os::flash_files::Tier>,
     /// Set before the cores start, if the node is a sentinel.
     pub(crate) sentinel: std::sync::OnceLock<SentinelOptions>,
+    /// Empty without `--placement slots`.
+    pub(crate) slots: super::slot_map::PublishedSlots,
     /// Since when a sentinel has been ready, in Unix milliseconds; 0 while it is not.
     pub(crate) ready_since_ms: AtomicU64,
     /// `--crossing`.
@@ -239,6 +241,7 @@ impl Services {
             lookups: Arc::default(),
             jobs: Arc::default(),
             note: Default::default(),
+            slots: Default::default(),
             flash: Default::default(),
             sentinel: Default::default(),
             ready_since_ms: AtomicU64::new(0),

@@ -8,6 +8,8 @@ mod long_keys;
 mod moves;
 pub(crate) mod msets;
 mod one_address;
+mod partial_copies;
+mod placement;
 mod scripts;
 mod sentinel;
 mod slots;

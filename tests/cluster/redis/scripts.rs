@@ -36,6 +36,35 @@ fn scripts_are_atomic_with_one_copy_and_with_two() {
     }
 }
 
+/// Symptom: each forwarded EVALSHA carried its script's text. Cure: the text crosses a link once, and again when the other node has lost it.
+#[test]
+#[ignore = "needs iproute2"]
+fn a_long_script_crosses_a_link_once_and_again_after_its_eviction() {
+    let (ring, nodes) = start(2, &["--cores", "1"]);
+    let (key, [mut client, mut other]) = (key_of(&ring, 1, "tag"), [0, 1].map(|node| Redis::connect(&nodes[node])));
+    let text = format!("--{}\nreturn redis.call('incr', KEYS[#KEYS])", "x".repeat(40_000));
+    let (first, second) = (format!("{{{key}}}a"), format!("{{{key}}}b"));
+    let mut call_many = |round: usize| {
+        let before = received_bytes(&nodes[1]);
+        for number in 1..=50 {
+            let wanted = (round * 50 + number).to_string();
+            assert_eq!(client.call(&["EVAL", &text, "1", &first]), wanted);
+            assert_eq!(client.call(&["EVAL", &text, "2", &first, &second]), wanted);
+        }
+        received_bytes(&nodes[1]) - before
+    };
+    assert!((40_000..100_000).contains(&call_many(0)));
+    (0..1100).for_each(|number| assert_eq!(other.call(&["EVAL", &format!("return {number}"), "0"]), number.to_string()));
+    assert!((40_000..100_000).contains(&call_many(1)));
+}
+
+/// The bytes that the open TCP connections to this address have received.
+fn received_bytes(address: &str) -> u64 {
+    let output = std::process::Command::new("ss").args(["--tcp", "--info", "--numeric", "src", address]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.split_whitespace().filter_map(|word| word.strip_prefix("bytes_received:")?.parse::<u64>().ok()).sum()
+}
+
 #[test]
 fn a_script_that_is_loaded_or_flushed_at_one_node_is_so_at_all() {
     let (ring, nodes) = start(2, &["--cores", "1"]);
@@ -62,6 +91,31 @@ fn a_script_that_is_loaded_again_reaches_a_restarted_node() {
     assert_eq!(ring.connect(1).settled(30), "yes");
     assert_eq!(client.call(&["SCRIPT", "LOAD", "return 7"]), sha);
     assert_eq!(Redis::connect(&nodes[1]).ask(&format!("EVALSHA {sha} 0")), "7");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_planned_restart_of_the_coordinator_leaves_no_script_half_done_and_shows_no_error() {
+    let mut ring = Ring::joined(3, &["--cores", "1", "--redundancy", "2", "--database", "1=together,keep"]);
+    let script = "for i = 1, 50 do redis.call('incr', ARGV[1] .. i) end return redis.call('get', ARGV[1] .. 1)";
+    for restarted in 0..3 {
+        let (mut client, is_back) = (Redis::connect(&ring.id((restarted + 1) % 3)), std::sync::atomic::AtomicBool::new(false));
+        let (prefix, mut count) = (format!("round{restarted}:"), 0);
+        assert_eq!(client.ask("SELECT 1"), "OK");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_back.load(Relaxed) {
+                    count += 1;
+                    assert_eq!(eval(&mut client, script, &["q"], &[&prefix]), count.to_string());
+                }
+            });
+            ring.node(restarted).stop();
+            ring.come_back_or_join((restarted + 1) % 3);
+            ring.settle(&[0, 1, 2]);
+            is_back.store(true, Relaxed);
+        });
+        (1..=50).for_each(|number| assert_eq!(client.ask(&format!("GET {prefix}{number}")), count.to_string()));
+    }
 }
 
 /// Symptom: a rate limiter's counter lost its expiry. Cause: the key expired between two commands of a script, and `INCR` made it anew.

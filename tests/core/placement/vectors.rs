@@ -82,6 +82,8 @@ fn render() -> String {
     for key in ["a", "key:000000000001", "{user:7}:name", "cart:{user:7}", "{}name", "{name", "\u{e9}t\u{e9}", &long] {
         let hex: String = key.bytes().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "key {hex} {:016x}", routing_hash(key.as_bytes())).unwrap();
+        let (slot, hash) = pbcache::testing::slot_and_hash(key.as_bytes());
+        writeln!(text, "slot {hex} {slot} {hash:016x}").unwrap();
     }
     for (name, layout, pins) in layouts().into_iter().map(|(name, layout)| (name, layout, Vec::new())).chain(pinned_layouts()) {
         let ring = Ring::pinned(layout.clone(), &pins).unwrap();

@@ -134,6 +134,33 @@ pub fn array(command: &str) -> String {
 pub const ALWAYS: &str = "--durability always";
 
 #[test]
+fn items_are_loaded_only_with_the_placement_that_they_were_saved_with() {
+    for (own, other) in [("slots", "hash"), ("hash", "slots")] {
+        for is_logged in [true, false] {
+            let site = Site::new();
+            let mode = if is_logged { ALWAYS.into() } else { format!("--memory_file {}", site.root.join("memory").display()) };
+            let mut run = site.start(&format!("{mode} --placement {own}"));
+            run.fill("old");
+            run.ok("FLUSHALL");
+            run.fill("new");
+            assert_eq!(run.stop(), Some(0));
+            site.is_refused(&format!("{mode} --placement {other}"), &format!("holds items of --placement {own}"));
+            site.start(&format!("{mode} --placement {own} --cores 3")).has("new");
+        }
+    }
+}
+
+#[test]
+fn slots_need_whole_buckets_and_no_pinned_database() {
+    let site = Site::new();
+    site.is_refused("--placement slots --buckets 1000", "a power of two");
+    site.is_refused("--placement slots --buckets 32768", "a power of two");
+    site.is_refused("--placement slots --database 1=pinned", "cannot pin database 1");
+    let mut run = site.start("--placement slots --buckets 16384 --redis_cluster off");
+    assert!(run.say("CLUSTER MYID").contains("cluster support disabled"));
+}
+
+#[test]
 fn a_folder_that_is_not_ours_is_refused_untouched() {
     let site = Site::new();
     fs::write(&site.data, "").unwrap();

@@ -264,6 +264,36 @@ fn several_sees(law: &str, mistake: several::Mistake) {
     is_caught(law, 0, base, |plan| plan.mistake_of_several = Some(mistake));
 }
 
+/// Symptom: after a failover, one key of a transaction on one hash tag had its write and the other lacked it. Cause: the link ended between
+/// their frames. Cure: they form a unit.
+#[test]
+fn another_owner_gets_all_writes_of_a_transaction_on_one_tag_or_none() {
+    let mut outcomes = BTreeMap::new();
+    for seed in 0..600 {
+        let (mut world, mut holders) = (World::new(plan_of(vec![1; 2], 2, None), seed), Holders::<()>::default());
+        let [coordinator, other] = world.owners_of("tag")[..] else { panic!("two owners") };
+        let mut write = |world: &mut World, letter: &str, ms: u64| {
+            let batch = batch_of(&["a", "b"].map(|key| format!("set {{tag}}{key} {}", letter.repeat(30_000))).join("; "));
+            holders.begin(world, coordinator, (), |mut wire| async move {
+                holding::execute(&mut wire, Job::new(types::built_in(), &batch, Some(Protocol::Resp2))).await
+            });
+            let end = world.now + ms;
+            while world.step(end) {
+                for (connection, slot, bytes) in std::mem::take(&mut world.answers) {
+                    holders.answer(world, connection.0, slot, &bytes);
+                }
+            }
+        };
+        write(&mut world, "o", 100);
+        write(&mut world, "n", 1 + seed % 4);
+        let now = world.clock(other);
+        let engine = &mut world.nodes[other].cores[0].engine;
+        let letters = ["{tag}a", "{tag}b"].map(|key| engine.copy_of(&Key::new(key.as_bytes()), now).unwrap().value.to_vec()[0]);
+        *outcomes.entry(String::from_utf8(letters.into()).unwrap()).or_insert(0) += 1;
+    }
+    assert_eq!(Vec::from_iter(outcomes.keys()), ["nn", "oo"], "{outcomes:?}");
+}
+
 /// `one-moment`: the question for the second counter comes late, and both are counted meanwhile.
 #[test]
 fn keys_that_are_looked_at_once_are_caught() {

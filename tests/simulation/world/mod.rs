@@ -188,6 +188,10 @@ impl World {
     pub fn of_builds(plan: Plan, builds: Vec<Build>, seed: u64) -> Self {
         support::watchdog::arm();
         prefer_small_pages();
+        // For the whole process, so only for tests that make their world before their keys.
+        if std::env::var_os("SIMULATION_SLOTS").is_some() {
+            pbcache::testing::place_by_slots();
+        }
         let random = Random(seed ^ 0x5bd1_e995_97f4_a7c5);
         let mut world = Self {
             builds,

@@ -23,6 +23,10 @@ impl Engine {
         self.scripts = scripts;
     }
 
+    pub(crate) fn scripts(&self) -> &Scripts {
+        &self.scripts
+    }
+
     /// Executes one command of a request on several engines, for the client whose descriptor is `writer`.
     pub(super) fn run_step(
         &mut self,

@@ -8,6 +8,7 @@
 //! connections and TLS (`client`), the server side (`rpc_server`, `ring::members`).
 
 mod client;
+mod pool;
 mod request;
 
 use std::net::IpAddr;
@@ -19,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 pub(in crate::node) use self::client::Security;
 pub(crate) use self::client::{Connection, RpcClient};
+pub(in crate::node) use self::pool::Pool;
 pub(crate) use self::request::Request;
 use crate::arena::Arena;
 use crate::cluster::view::View;

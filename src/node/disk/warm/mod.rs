@@ -63,7 +63,8 @@ struct Member {
 impl MemoryFile {
     /// Refuses an unusable file early, while a predecessor may still hold it and serve.
     pub fn check(path: &Path) -> Result<(), StartError> {
-        StripedFile::open(path).and_then(|file| file.head()).map(drop).map_err(|fault| StartError(sentence(path, &fault)))
+        let head = StripedFile::open(path).and_then(|file| file.head());
+        head.and_then(|head| check_placement(&head)).map_err(|fault| StartError(sentence(path, &fault)))
     }
 
     /// The flash files that a sealed file needs.
@@ -78,6 +79,7 @@ impl MemoryFile {
         let node = ring::own_id(&options).map_err(|error| error.0)?;
         let member = Member { node, cluster: options.cluster_name.clone(), membership: Membership::of(plan) };
         let (file, head) = open(path)?;
+        check_placement(&head).map_err(|fault| sentence(path, &fault))?;
         let mut this = Self { path: path.into(), file, options, databases, member, flash: None };
         let unwritable =
             |error| sentence(path, &format!("cannot be written: {error}; free some space, or choose another path"));
@@ -180,8 +182,13 @@ impl MemoryFile {
     }
 
     fn layout(&self) -> Layout {
-        Layout { cores: self.options.cores, buckets: self.options.buckets, places: numbers::places(self.databases) }
+        Layout::of(&self.options, self.databases)
     }
+}
+
+fn check_placement(head: &Head) -> Result<(), String> {
+    let Head::Sealed(label) = head else { return Ok(()) };
+    super::state::check_placement(serde_json::from_slice::<Label>(label).ok().map(|label| label.layout.placement))
 }
 
 fn open(path: &Path) -> Result<(Arc<StripedFile>, Head), String> {

@@ -1,24 +1,26 @@
-//! `CLUSTER`: a ring as the clients of a Redis cluster expect it (`--redis_cluster even`).
+//! `CLUSTER`: a ring as the clients of a Redis cluster expect it (`--redis_cluster even`, `--placement slots`).
 //!
 //! ```text
-//!   client --slot of the key--> a node --the key's own hash--> its owner        never MOVED or ASK
+//!   placement hash:    client --slot of the key--> a node --the key's own hash--> its owner        never MOVED or ASK
+//!   placement slots:   client --slot of the key--> its owner                                       MOVED after a change (`watch`)
 //! ```
 //!
 //! Such clients add up what all nodes say to DBSIZE, KEYS and SCAN, so in database 0 each node answers these for its own slots.
 //!
-//! Lives here: the answers. Not here: the rows and the slot of a key (`call::builtin::cluster`), who has which slots (`topology`).
+//! Lives here: the answers. Not here: the rows (`call::builtin::cluster`), who has which slots (`topology`).
 //! Forms and the words of errors are those of Redis 7.2, `cluster.c`.
 
 pub(in crate::node) mod topology;
+pub(in crate::node) mod watch;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use self::topology::{Card, Cards, Door, Master, Survey};
-use crate::call::builtin::cluster::{SLOTS_COUNT, slot_of};
+use self::topology::{CARD_AGE_MAX, Card, Cards, Door, Master, Survey};
 use crate::call::builtin::query::Cluster;
 use crate::call::{Answer, parse_integer};
-use crate::node::redis::keyspace::Keyspace;
+use crate::key::slots::{Placement, SLOTS_COUNT, slot_of};
+use crate::node::redis::keyspace::{Keyspace, Share};
 use crate::node::redis::{Done, NO_INTEGER, RedisState, Refusal};
 use crate::node::state::NodeState;
 use crate::runtime::connection::redis::identity::shown;
@@ -50,18 +52,24 @@ impl Sight {
     }
 
     /// The slots of this node.
-    pub fn own_slots(&self) -> Range<u16> {
-        self.masters().into_iter().find(|master| master.is_me).map_or(0..0, |master| master.slots)
+    pub fn own_share(&self) -> Share {
+        let masters = self.masters();
+        let slots = masters.iter().find(|master| master.member.is_me).map_or(&[][..], |master| &master.slots);
+        let are_all_listed = self.keyspace.published.view().is_some_and(|view| {
+            view.target.is_none() && !view.has_pins() && with_slots(&masters).count() == view.members().count()
+        });
+        Share::of(slots, Placement::current() == Placement::Slots && are_all_listed)
     }
 
     /// Answers a subcommand of `CLUSTER` for a client whose database is at this place.
     pub fn answer(&self, query: Cluster, place: u8, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-        let own_id = || self.masters().into_iter().find(|master| master.is_me).map(|master| master.id).unwrap_or_default();
+        let members = || self.masters().into_iter().map(|master| master.member);
+        let own_id = || members().find(|member| member.is_me).map(|member| member.id).unwrap_or_default();
         match query {
             Cluster::KeySlot => answer.integer(slot_of(words[0]).into()),
             Cluster::CountKeys => {
                 let slot = slot(words[0])?.ok_or("ERR Invalid slot")?;
-                answer.integer(self.keyspace.count_in(place, slot..slot + 1)? as i64);
+                answer.integer(self.keyspace.count_in(place, Share::of_slot(slot))? as i64);
             }
             Cluster::GetKeys if self.hides_keys => return Err("ERR telling names of keys is disabled on this node".into()),
             Cluster::GetKeys => {
@@ -84,11 +92,11 @@ impl Sight {
     }
 
     fn masters(&self) -> Vec<Master> {
-        self.survey.masters(self.card.clone(), &self.keyspace, &self.cards)
+        self.survey.masters(self.card.clone(), &self.keyspace, &self.cards, CARD_AGE_MAX)
     }
 
     fn find(&self, id: &[u8]) -> Done {
-        let is_known = self.masters().iter().any(|master| master.id.as_bytes() == id);
+        let is_known = self.masters().iter().any(|master| master.member.id.as_bytes() == id);
         if is_known { Ok(()) } else { Err(format!("ERR Unknown node {}", shown(id))) }
     }
 }
@@ -109,7 +117,7 @@ fn with_slots(masters: &[Master]) -> impl Iterator<Item = &Master> {
 
 fn info(masters: &[Master]) -> String {
     let (known, size) = (masters.len(), with_slots(masters).count());
-    let epoch = masters.iter().position(|master| master.is_me).map_or(0, |index| index + 1);
+    let epoch = masters.iter().position(|master| master.member.is_me).map_or(0, |index| index + 1);
     format!(
         "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS_COUNT}\r\ncluster_slots_ok:{SLOTS_COUNT}\r\ncluster_slots_pfail:0\r\n\
          cluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\ncluster_current_epoch:{known}\r\n\
@@ -120,10 +128,10 @@ fn info(masters: &[Master]) -> String {
 
 /// A line of `CLUSTER NODES`. Masters have different epochs in Redis; the bus is the client port here.
 fn line((master, epoch): (&Master, u32)) -> String {
-    let Master { id, host, port, slots, is_me } = master;
-    let flags = if *is_me { "myself,master" } else { "master" };
-    let slots = if slots.is_empty() { String::new() } else { format!(" {}-{}", slots.start, slots.end - 1) };
-    format!("{id} {host}:{port}@{port} {flags} - 0 0 {epoch} connected{slots}\n")
+    let Master { host, port, slots, member } = master;
+    let flags = if member.is_me { "myself,master" } else { "master" };
+    let slots: String = slots.iter().map(|range| format!(" {}-{}", range.start, range.end - 1)).collect();
+    format!("{} {host}:{port}@{port} {flags} - 0 0 {epoch} connected{slots}\n", member.id)
 }
 
 fn put_borders(slots: &Range<u16>, answer: &mut Answer<'_>) {
@@ -132,14 +140,16 @@ fn put_borders(slots: &Range<u16>, answer: &mut Answer<'_>) {
 }
 
 fn put_slots(masters: &[Master], answer: &mut Answer<'_>) {
-    answer.array(with_slots(masters).count());
-    for master in with_slots(masters) {
+    let mut ranges: Vec<_> = masters.iter().flat_map(|master| master.slots.iter().map(move |range| (range, master))).collect();
+    ranges.sort_unstable_by_key(|(range, _)| range.start);
+    answer.array(ranges.len());
+    for (range, master) in ranges {
         answer.array(3);
-        put_borders(&master.slots, answer);
+        put_borders(range, answer);
         answer.array(4);
         answer.bulk(master.host.as_bytes());
         answer.integer(master.port.into());
-        answer.bulk(master.id.as_bytes());
+        answer.bulk(master.member.id.as_bytes());
         answer.map(0);
     }
 }
@@ -149,17 +159,13 @@ fn put_shards(masters: &[Master], door: Door, answer: &mut Answer<'_>) {
     for master in masters {
         answer.map(2);
         answer.bulk(b"slots");
-        if master.slots.is_empty() {
-            answer.array(0);
-        } else {
-            answer.array(2);
-            put_borders(&master.slots, answer);
-        }
+        answer.array(2 * master.slots.len());
+        master.slots.iter().for_each(|range| put_borders(range, answer));
         answer.bulk(b"nodes");
         answer.array(1);
         answer.map(7);
         let port = if door == Door::Tls { "tls-port" } else { "port" };
-        ["id", &master.id, port].iter().for_each(|text| answer.bulk(text.as_bytes()));
+        ["id", &master.member.id, port].iter().for_each(|text| answer.bulk(text.as_bytes()));
         answer.integer(master.port.into());
         let texts = ["ip", &master.host, "endpoint", &master.host, "role", "master", "replication-offset"];
         texts.iter().for_each(|text| answer.bulk(text.as_bytes()));

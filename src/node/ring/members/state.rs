@@ -24,6 +24,8 @@ use crate::runtime::shared::Shared;
 #[derive(Default)]
 pub struct RingState {
     pub(in crate::node) options: RingOptions,
+    /// For the walks over keys.
+    pub(in crate::node) connections: crate::node::control::rpc::Pool,
     view: Mutex<Option<Arc<View>>>,
     gossip: Mutex<Option<Arc<Handle>>>,
     /// The way to the actor, where the ring has a table.

@@ -19,6 +19,7 @@
 //! | `pushes` | the memory bound for their unrequested output |
 //! | `identity` | `HELLO`, and a client's name and attributes |
 //! | `records`, `upstream` | `RECORD DEL`; loading keys before a transaction or script |
+//! | `redirects` | `MOVED` for cluster clients |
 //! | `translated` | HTTP and meta requests that a Redis command serves |
 //!
 //! Lives here: dispatching these commands, and writing pushes. Not here: the transaction's queue (`txn`), the subscriptions
@@ -36,6 +37,7 @@ pub(crate) mod pipeline_order;
 pub(crate) mod pubsub;
 pub(super) mod pushes;
 mod records;
+pub(super) mod redirects;
 pub(super) mod route;
 pub(super) mod scripts;
 pub(crate) mod tracking;
@@ -238,6 +240,9 @@ pub(super) fn ask_server(
 ) -> Outcome {
     if question.name == "client|tracking" {
         return track(client, requester, question, framing, context, output);
+    }
+    if matches!(question.name, "cluster|slots" | "cluster|shards") {
+        client.gate.redirects.note_question(context);
     }
     if let Some(outcome) = users::answer(client, requester, question, framing, context, output) {
         return outcome;

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The gate denies by default: a step proceeds only if the code for its protocol allows it. Nothing is parsed ahead of a decision,
-//! so a request after `AUTH` has the new rights.
+//! so a request after `AUTH` has the new rights. A client that `redis::redirects` examines takes the same loop, whatever its rights.
 //!
 //! Lives here: this loop. Not here: passwords (`login`), applying a new user table to a connection (`review`), timeouts for clients
 //! that do not log in (`unauthenticated`), the current table (`shared::users`), the rules (`crate::users`).
@@ -31,6 +31,7 @@ use super::client::{ClientState, Requester};
 use super::dispatch::Outcome;
 use super::fast_path;
 use super::parse::{self, Planned, Stop};
+use super::redis::redirects::Redirects;
 use crate::buffer::Buffer;
 use crate::call::users::{Reason, Refusal, Within};
 use crate::command::Reply;
@@ -46,6 +47,7 @@ use crate::users::{Account, Table, Twin};
 pub(super) struct Gate {
     /// The epoch of the user table under which the client may do everything; 0 for none.
     open_in: u32,
+    pub redirects: Redirects,
     /// The user table against which the client was last checked, unless the gate is open.
     table: Option<Arc<Table>>,
     /// The client is the embedding program, and may do everything under any table.
@@ -72,7 +74,7 @@ impl Gate {
     /// Whether the client's requests need no check.
     #[inline]
     pub fn is_open(&self, context: &Context) -> bool {
-        self.open_in == users(context).epoch()
+        self.open_in == users(context).epoch() && self.redirects.is_cleared(context)
     }
 }
 
@@ -104,6 +106,7 @@ pub(super) fn run(
 ) -> Option<Stop> {
     if client.gate.is_trusted {
         client.gate.open_in = users(context).epoch();
+        client.gate.redirects.is_examined(false, context);
         return None;
     }
     let kept = client.gate.table.take().filter(|table| table.epoch == users(context).epoch());
@@ -126,14 +129,16 @@ impl<'p> Passage<'p, '_> {
             if self.table.epoch != self.client.session.login.epoch || self.client.unfinished.is_some() {
                 return None;
             }
-            let is_settled = self.table.is_trivial || self.client.session.settle(&input[*at..]);
-            if self.table.is_trivial || (self.account().is_some_and(|own| own.allows_all) && keeps_login(&self.client.session))
-            {
+            let is_examined = self.is_examined(&input[*at..]);
+            let is_settled = (self.table.is_trivial && !is_examined) || self.client.session.settle(&input[*at..]);
+            if !is_examined && (self.table.is_trivial || (self.allows_all() && keeps_login(&self.client.session))) {
                 self.client.gate.open_in = self.table.epoch;
                 return None;
             }
             let output_end = output_start + self.context.output_bytes_max();
-            if self.client.control_pending || matches!(self.run_plain(input, at, output_end), Outcome::Blocked) {
+            if self.client.control_pending
+                || (!is_examined && matches!(self.run_plain(input, at, output_end), Outcome::Blocked))
+            {
                 return Some(Stop::Blocked);
             }
             let rest = &input[*at..];
@@ -152,6 +157,18 @@ impl<'p> Passage<'p, '_> {
                 return stop;
             }
         }
+    }
+
+    /// Whether the request at the front of the input may have to be redirected. Cluster clients frame their requests.
+    fn is_examined(&mut self, input: &[u8]) -> bool {
+        let session = &self.client.session;
+        let may_follow = session.is_resp() || (session.is_fresh() && matches!(input.first(), None | Some(b'*')));
+        self.client.gate.redirects.is_examined(may_follow, self.context)
+    }
+
+    /// Whether the client's user may do everything.
+    fn allows_all(&self) -> bool {
+        self.account().is_some_and(|own| own.allows_all)
     }
 
     /// Runs the fast path for plain gets and sets, up to the first one that is not allowed.

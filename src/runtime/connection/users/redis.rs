@@ -10,6 +10,7 @@ use crate::call::batch::fits_arity;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, flag};
 use crate::command::{Call, Command, Question, Reply, Value, Verb};
+use crate::limits::INPUT_SHORT_BYTES;
 use crate::protocol::resp::preview::{self, Preview};
 use crate::protocol::{Framing, Head, Step};
 use crate::runtime::connection::client::{ClientState, Requester};
@@ -32,9 +33,18 @@ enum Judgement<'t> {
 /// Executes or rejects the step at the front of the input.
 pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
     let is_stranger = passage.account().is_none();
+    let unseen = passage.client.session;
     let judgement = match preview::preview(&mut passage.client.session, input, is_stranger) {
-        Preview::Request { words, is_line, count } => with_words(words, is_line, |words| judge(passage, words, count)),
+        Preview::Request { words, is_line, count } => with_words(words, is_line, |words| {
+            let judgement = judge(passage, words, count);
+            redirect(passage, words, &judgement).unwrap_or(judgement)
+        }),
         Preview::Nothing => Judgement::Allowed,
+        // Only a redirect is in question. The parser takes longer requests than a preview does, such as an `MSET` pair by pair.
+        Preview::Step(step) if passage.allows_all() && !matches!(step, Step::Incomplete { needed: ..=INPUT_SHORT_BYTES }) => {
+            passage.client.session = unseen;
+            Judgement::Allowed
+        }
         Preview::Step(step @ Step::Incomplete { .. }) => return passage.take(&{ passage.client.session }, step, input),
         Preview::Step(step) => return refuse(passage, &step),
     };
@@ -65,6 +75,18 @@ pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
     refuse(passage, &step)
 }
 
+/// Returns `MOVED` for an allowed request that a cluster client must send to another node.
+fn redirect<'t>(passage: &mut Passage<'t, '_>, words: &[&[u8]], judgement: &Judgement<'t>) -> Option<Judgement<'t>> {
+    let Passage { client, requester, context, table, .. } = passage;
+    let is_allowed = matches!(judgement, Judgement::Allowed | Judgement::Script(_));
+    if client.gate.redirects.is_cleared(context) || !is_allowed || preview::is_muted(&client.session) {
+        return None;
+    }
+    let id = table.catalog.of_request(words)?;
+    let line = client.gate.redirects.verdict(&table.catalog.get(id)?.spec, words, requester.descriptor, context.at)?;
+    Some(Judgement::Denied(id, line))
+}
+
 /// Rejects `EXEC`. As in Redis, this ends the transaction and its watches, because the client will not send `DISCARD`.
 fn abort(passage: &mut Passage<'_, '_>, input: &[u8], reason: &str) -> Passed {
     passage.client.session.lose_transaction();
@@ -78,6 +100,9 @@ fn abort(passage: &mut Passage<'_, '_>, input: &[u8], reason: &str) -> Passed {
 }
 
 fn judge<'t>(passage: &Passage<'t, '_>, words: &[&[u8]], count: usize) -> Judgement<'t> {
+    if passage.allows_all() {
+        return Judgement::Allowed;
+    }
     let catalog = &passage.table.catalog;
     let found = catalog.of_request(words).and_then(|id| Some((id, catalog.get(id)?)));
     let Some((id, command)) = found.filter(|(_, command)| fits_arity(command.spec.arity, count)) else {

@@ -5,6 +5,8 @@
 //!   slots:          0-8191               8192-16383
 //! ```
 //!
+//! With `--placement slots`, a slot goes to the first of these nodes in its bucket's ranking instead.
+//!
 //! Nothing is agreed on: a node that divides the slots differently for a moment sends a client to another node, which answers as well.
 //! A node without `--redis_cluster`, or of an older release, has no card and gets no slots.
 //! Sentinels find each other by the same cards, under a request of their own.
@@ -19,10 +21,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::call::builtin::cluster::SLOTS_COUNT;
-use crate::cluster::view::{Node, View};
+use crate::cluster::view::{Node, PeerId, View};
+use crate::key::slots::{Placement, SLOTS_COUNT};
 use crate::membership::gossip::Reach;
-use crate::node::control::rpc::{PeerReply, Request, RpcClient, at_once};
+use crate::node::control::rpc::{AskError, PeerReply, Request, RpcClient, at_once};
 use crate::node::control::sockets;
 use crate::node::options::Options;
 use crate::node::redis::keyspace::Keyspace;
@@ -68,6 +70,7 @@ pub(in crate::node::redis::server) enum Door {
 }
 
 /// A living node that has a card.
+#[derive(PartialEq, Eq)]
 pub(in crate::node::redis::server) struct Member {
     /// Forty hexadecimal digits.
     pub id: String,
@@ -77,17 +80,17 @@ pub(in crate::node::redis::server) struct Member {
     pub is_me: bool,
     /// False only for the asked node, if it is a proxy node or is leaving.
     pub is_owner: bool,
+    /// `None` on a standalone node.
+    peer: Option<PeerId>,
 }
 
 /// A node as a client sees it.
 pub(super) struct Master {
-    /// Forty hexadecimal digits.
-    pub id: String,
     pub host: String,
     pub port: u16,
-    /// Empty for the asked node if it owns no keys.
-    pub slots: Range<u16>,
-    pub is_me: bool,
+    /// Ascending. Empty for the asked node if it owns no keys.
+    pub slots: Vec<Range<u16>>,
+    pub member: Member,
 }
 
 /// The cards of other nodes, by address.
@@ -102,6 +105,18 @@ struct Known {
     asked: Instant,
     /// Questions in a row that it was too slow for.
     misses_count: u32,
+    /// Nothing listened there. Asking again takes no time, and the node may be just starting.
+    is_closed: bool,
+}
+
+/// The result of one question for a card.
+#[derive(Default)]
+enum Reply {
+    Card(Option<Card>),
+    Closed,
+    /// The node is slow or busy.
+    #[default]
+    Late,
 }
 
 /// A client's question about the topology, with all that another thread needs to answer it.
@@ -153,7 +168,7 @@ pub(in crate::node::redis) fn is_host(text: &str) -> bool {
     (1..=255).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
 }
 
-fn tls_port(shared: &Shared) -> Option<u16> {
+pub(super) fn tls_port(shared: &Shared) -> Option<u16> {
     shared.services.tls.settings().port
 }
 
@@ -209,37 +224,60 @@ impl Survey {
     ) -> Vec<Member> {
         let Some((view, client)) = keyspace.published.view().zip(keyspace.rpc_client()) else {
             let (name, address) = self.lone.clone();
-            return vec![Member { id: id_of(&name), address, card: own, is_me: true, is_owner: true }];
+            return vec![Member { id: id_of(&name), address, card: own, is_me: true, is_owner: true, peer: None }];
         };
         let found = cards.of(&live_owners(keyspace, &view), &client, request, age_max);
         let member = |Node { entry, peer, .. }: &Node| {
             let is_me = *peer == view.me;
             let card = if is_me { &own } else { found.get(&entry.address)? }.clone();
             let (id, address) = (id_of(entry.id.as_str()), entry.address.clone());
-            Some(Member { id, address, card, is_me, is_owner: stays_owner(&view, *peer) })
+            Some(Member { id, address, card, is_me, is_owner: stays_owner(&view, *peer), peer: Some(*peer) })
         };
         view.nodes.iter().filter_map(member).collect()
     }
 
-    /// The nodes with slots in the order of these, and this node in any case. May wait for other nodes.
-    pub(super) fn masters(&self, own: Card, keyspace: &Keyspace, cards: &Cards) -> Vec<Master> {
+    /// The nodes with slots in the order of their ids, and this node in any case. Waits for the nodes whose card is older than `age_max`.
+    pub(super) fn masters(&self, own: Card, keyspace: &Keyspace, cards: &Cards, age_max: Duration) -> Vec<Master> {
         let (mut masters, mut guest) = (Vec::new(), None);
-        for member in self.members(own, keyspace, cards, Request::ClusterCard, |_| CARD_AGE_MAX) {
+        for member in self.members(own, keyspace, cards, Request::ClusterCard, |_| age_max) {
             let Some((host, port)) = member.endpoint(self.door).or_else(|| member.is_me.then(Default::default)) else {
                 continue;
             };
-            let master = Master { id: member.id, host, port, slots: 0..0, is_me: member.is_me };
-            if member.is_owner { masters.push(master) } else { guest = Some(master) }
+            let master = Master { host, port, slots: Vec::new(), member };
+            if master.member.is_owner { masters.push(master) } else { guest = Some(master) }
         }
         // Clients give up on a cluster with a gap in its slots.
         if masters.is_empty() {
             masters.extend(guest.take());
         }
-        let count = masters.len();
-        let border = |index: usize| (index * usize::from(SLOTS_COUNT) / count) as u16;
-        masters.iter_mut().enumerate().for_each(|(index, master)| master.slots = border(index)..border(index + 1));
+        match keyspace.published.view().filter(|_| Placement::current() == Placement::Slots) {
+            Some(view) => divide_by_owners(&mut masters, &view),
+            None => divide_evenly(&mut masters),
+        }
         masters.extend(guest);
         masters
+    }
+}
+
+fn divide_evenly(masters: &mut [Master]) {
+    let count = masters.len();
+    let border = |index: usize| (index * usize::from(SLOTS_COUNT) / count) as u16;
+    masters.iter_mut().enumerate().for_each(|(index, master)| master.slots.push(border(index)..border(index + 1)));
+}
+
+/// Gives each bucket's slots to its first owner, or to the node that stands in for that one.
+fn divide_by_owners(masters: &mut [Master], view: &View) {
+    let indexes: HashMap<_, _> = masters.iter().enumerate().map(|(index, master)| (master.member.peer, index)).collect();
+    let width = (u32::from(SLOTS_COUNT) / view.ring.buckets()) as u16;
+    for bucket in 0..view.ring.buckets() {
+        // A pin may allow none of these nodes. Any node can answer with that error.
+        let index = view.ranking(bucket).find_map(|peer| indexes.get(&Some(peer)).copied()).unwrap_or(0);
+        let Some(Master { slots, .. }) = masters.get_mut(index) else { return };
+        let start = bucket as u16 * width;
+        match slots.last_mut().filter(|last| last.end == start) {
+            Some(last) => last.end += width,
+            None => slots.push(start..start + width),
+        }
     }
 }
 
@@ -249,7 +287,7 @@ pub(super) fn id_of(name: &str) -> String {
 }
 
 /// A leaving node loses its slots at once, so that clients have moved on when it ends.
-fn stays_owner(view: &View, peer: crate::cluster::view::PeerId) -> bool {
+fn stays_owner(view: &View, peer: PeerId) -> bool {
     view.index_of(peer).is_some() && view.target.as_ref().is_none_or(|target| target.has(peer))
 }
 
@@ -272,29 +310,34 @@ impl Cards {
     ) -> HashMap<String, Card> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|address, _| addresses.contains(&address.as_str()));
-        let is_stale = |address: &&str| known.get(*address).is_none_or(|known| known.asked.elapsed() >= age_max(address));
+        let is_stale = |address: &&str| {
+            known.get(*address).is_none_or(|known| known.is_closed || known.asked.elapsed() >= age_max(address))
+        };
         let stale: Vec<&str> = addresses.iter().copied().filter(is_stale).collect();
         let client = client.with_patience(PATIENCE);
         for (address, answer) in stale.iter().zip(at_once(&stale, |address| ask(&client, address, request))) {
             // Slow is not down at once: slots that came and went with the load would upset a client's SCAN.
+            let is_closed = matches!(answer, Reply::Closed);
             let (card, misses_count) = match (answer, known.remove(*address)) {
-                (Some(card), _) => (card, 0),
-                (None, Some(old)) if old.misses_count < MISSES_MAX => (old.card, old.misses_count + 1),
-                (None, _) => (None, 0),
+                (Reply::Card(card), _) => (card, 0),
+                (Reply::Late, Some(old)) if old.misses_count < MISSES_MAX => (old.card, old.misses_count + 1),
+                (Reply::Late | Reply::Closed, _) => (None, 0),
             };
-            known.insert((*address).into(), Known { card, asked: Instant::now(), misses_count });
+            known.insert((*address).into(), Known { card, asked: Instant::now(), misses_count, is_closed });
         }
         known.iter().filter_map(|(address, known)| Some((address.clone(), known.card.clone()?))).collect()
     }
 }
 
-/// A node's card if it has one; `None` if it is slow or busy. An error that comes in time means that nothing listens there.
-fn ask(client: &RpcClient, address: &str, request: Request<'_>) -> Option<Option<Card>> {
+/// An error that comes in time means that nothing listens there.
+fn ask(client: &RpcClient, address: &str, request: Request<'_>) -> Reply {
     let began = Instant::now();
     match client.call(address, request) {
-        Ok(PeerReply::Text(text)) => Some(serde_json::from_str(&text).unwrap_or(None)),
-        Ok(refusal) => (!refusal.is_busy()).then_some(None),
-        Err(_) => (began.elapsed() < PATIENCE).then_some(None),
+        Ok(PeerReply::Text(text)) => Reply::Card(serde_json::from_str(&text).unwrap_or(None)),
+        Ok(refusal) if refusal.is_busy() => Reply::Late,
+        Err(_) if began.elapsed() >= PATIENCE => Reply::Late,
+        Err(AskError::Away(_)) => Reply::Closed,
+        Ok(_) | Err(_) => Reply::Card(None),
     }
 }
 

@@ -10,7 +10,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::call::builtin::cluster::SLOTS_COUNT;
+use crate::key::slots::SLOTS_COUNT;
 
 #[derive(Default)]
 pub(super) struct Layout {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::cluster::Layout;
-use crate::call::builtin::cluster::slot_of;
+use crate::key::slots::slot_of;
 use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::{Connection, Endpoint, Reply};
 
