@@ -1,7 +1,8 @@
 """Suites of frameworks on Redis. A case is one feature, judged by its results: many libraries swallow errors.
 
 Every case must pass with redis-server, which proves the case, and with pbcache in each arrangement of its suite.
-A suite finds its servers in APP_PORT and WORKER_PORT: in a ring, the application and its workers talk to different nodes.
+A suite finds its servers in APP_PORT and WORKER_PORT: in a ring, these are a balancer that spreads their connections over all nodes,
+or for the suites of cluster and Sentinel clients the first and the last node.
 """
 
 import contextlib
@@ -16,7 +17,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import certificates
-from packages import HERE, NODE_PATH, PYTHON
+from balancer import balancer
+from packages import HERE, NODE_PATH, PYTHON, TARGET
 from programs import lines, run
 from servers import REDIS_PORT, Server
 
@@ -33,24 +35,37 @@ def lone(command, options="", cores=1):
 
 
 @contextlib.contextmanager
-def three(command):
+def three(command, ports=PORTS):
     with contextlib.ExitStack() as servers:
-        for port in PORTS:
+        for port in ports:
             servers.enter_context(Server(command, port))
         yield
 
 
 @contextlib.contextmanager
-def ring(command, options="", redundancy=2):
-    members = " ".join(f"--ringnode 127.0.0.1:{port}" for port in PORTS)
+def ring(command, options="", redundancy=2, ports=PORTS):
+    members = " ".join(f"--ringnode 127.0.0.1:{port}" for port in ports)
     with tempfile.NamedTemporaryFile("w") as file:
         print(secrets.token_hex(), file=file, flush=True)
         secret = f"--cluster_secret_file {file.name}"
-        with three(f"{command} {options} --redundancy {redundancy} {members} {secret}"):
-            for port in PORTS:
+        with three(f"{command} {options} --redundancy {redundancy} {members} {secret}", ports):
+            for port in ports:
                 line = f"{command.split()[0]} ring wait settled {PATIENCE_S} --node 127.0.0.1:{port} {secret}"
                 subprocess.run(line.split(), check=True, stdout=subprocess.DEVNULL)
-            yield PORTS[-1]
+            yield ports[-1]
+
+
+@contextlib.contextmanager
+def balanced_ring(command, options=""):
+    ports = [port + len(PORTS) for port in PORTS]
+    with ring(command, f"{options} --redis_events ring", ports=ports), balancer([PORTS[0], PORTS[-1]], ports):
+        yield PORTS[-1]
+
+
+@contextlib.contextmanager
+def no_server(_command, _options):
+    """For a suite that starts its own nodes."""
+    yield PORTS[-1]
 
 
 @contextlib.contextmanager
@@ -69,9 +84,10 @@ def redis_cluster(command, options):
 
 
 LONE = {"1 core": lone, "4 cores": partial(lone, cores=4)}
-ALL = LONE | {"a ring": ring}
+ALL = LONE | {"a ring": balanced_ring}
 # What the manual recommends for queues. Their suites use this database.
-TOGETHER = {"a ring with a database for queues": lambda command, _: ring(command, "--database 1=together,keep")}
+TOGETHER = {"a ring with a database for queues": lambda command, _: balanced_ring(command, "--database 1=together,keep")}
+CLUSTERS = {"a ring": ring, "a ring with slots": lambda command, _: ring(command, "--placement slots")}
 
 
 class Suite(NamedTuple):
@@ -94,7 +110,7 @@ class Suite(NamedTuple):
                 certificates.issue(folder, "first")
             with arrangement(command, options.replace("FOLDER", folder)) as worker_port:
                 extra = {"SERVER": server, "APP_PORT": PORTS[0], "WORKER_PORT": worker_port, "FOLDER": folder, "NODE_PATH": NODE_PATH}
-                extra["PYTHONPATH"] = HERE
+                extra |= {"PYTHONPATH": HERE, "COMMAND": command, "SERVERS": TARGET / "servers"}
                 return lines(run([INTERPRETERS[script.suffix], str(script)], extra={name: str(value) for name, value in extra.items()}))
 
 
@@ -108,9 +124,10 @@ SUITES = {
     "python caches": Suite("python/python_caches.py"),
     "python web": Suite("python/python_web.py"),
     "cluster": Suite(
-        "python/cluster_clients.py", {"a ring": ring}, redis_cluster,
+        "python/cluster_clients.py", CLUSTERS, redis_cluster,
         "--redis_cluster even", "--cluster-enabled yes --cluster-config-file FOLDER/{port}.conf",
     ),
+    "slots": Suite("python/slot_clients.py", {"a ring that changes": no_server}, None),
     # A failover of Redis may lose acknowledged writes.
     "sentinel": Suite(
         "python/sentinel_clients.py", {"a ring": partial(ring, redundancy=3)}, None,

@@ -109,7 +109,8 @@ def a_queue_is_emptied():
 @case
 def a_result_is_waited_for():
     def work_once_waited_for():
-        becomes(lambda: any(row["cmd"] == "xread" for row in client.client_list()), True)
+        # CLIENT LIST shows one node, and each new connection reaches another.
+        becomes(lambda: any(row["cmd"] == "xread" for row in redis.Redis.from_url(APP_URL).client_list()), True)
         work(jobs)
 
     jobs = queue("j")

@@ -54,8 +54,8 @@ run([
         same([$two->clear(), $one->hasItem('a'), $other->hasItem('a')], [true, false, true]);
     },
     'the cache forgets by tags' => function () {
-        // The adapter saves nothing where its sets of tags may be evicted.
-        array_map(fn ($port) => same(connect($port)->config('SET', 'maxmemory-policy', 'volatile-lru'), true), PORTS);
+        // The adapter saves nothing where its sets of tags may be evicted. CONFIG SET reaches one node, and a ring has three.
+        array_map(fn () => same(connect(PORTS[0])->config('SET', 'maxmemory-policy', 'volatile-lru'), true), range(1, 3));
         [$one, $two] = array_map(fn ($port) => new RedisTagAwareAdapter(connect($port), 'tagged'), PORTS);
         foreach (['a' => 'red', 'b' => 'red', 'c' => 'blue'] as $name => $tag) {
             same($one->save($one->getItem($name)->set($name)->tag($tag)), true);
