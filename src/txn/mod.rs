@@ -13,8 +13,8 @@
 //! The steps are `async`, so that a core and the simulator can interleave holders. The transaction thread blocks in [`Nodes::ask`].
 //!
 //! `plan` divides a job by key, and `key_lists` its commands. `strategies` executes any job, `list_moves` moves and pops, `narrow`
-//! intersections and their relatives, and `script` scripts. `attempt` tracks the locks of one attempt, and `optimistic` works
-//! without locks. `lock_request` encodes the requests, and `replies` parses the replies.
+//! intersections and their relatives, `stream_reads` reads of streams, and `script` scripts. `attempt` tracks the locks of one attempt,
+//! and `optimistic` works without locks. `lock_request` encodes the requests, and `replies` parses the replies.
 //!
 //! Lives here: the choice of a strategy, and retries. Not here: the coordinator's side (`cluster::txn::locks`), the transport of
 //! requests (`runtime::core::txn`, `node::redis::txn::ring`).
@@ -44,6 +44,7 @@ pub(crate) mod plan;
 mod replies;
 mod script;
 mod strategies;
+pub(crate) mod stream_reads;
 
 pub use self::lock_request::Request;
 pub(crate) use self::replies::split_array;

@@ -47,10 +47,10 @@ enum Need {
     All,
 }
 
-type Operands = BTreeMap<KeyName, Operand>;
+type Operands = BTreeMap<KeyName, Input>;
 
 /// A locked key.
-enum Operand {
+enum Input {
     /// The reply of `pass|take`.
     Whole(Vec<u8>),
     Long {
@@ -96,14 +96,14 @@ impl Narrow {
     /// The source whose members bound the result.
     fn pivot(&self, operands: &Operands) -> Option<&KeyName> {
         match self.need {
-            Need::Intersection => self.sources.iter().min_by_key(|key| operands.get(*key).map(Operand::bytes)),
+            Need::Intersection => self.sources.iter().min_by_key(|key| operands.get(*key).map(Input::bytes)),
             Need::Difference => self.sources.first(),
             Need::Range(_) | Need::All => None,
         }
     }
 }
 
-impl Operand {
+impl Input {
     fn read(answer: Vec<u8>) -> Option<Self> {
         let Some([type_name, bytes, version]) = replies::split_array(&answer).and_then(|parts| <[_; 3]>::try_from(parts).ok())
         else {
@@ -148,13 +148,13 @@ pub(super) async fn execute(
         let entries = range.chunks_exact(2).flat_map(|entry| [&entry[1][..], &entry[0]]).collect();
         operands.insert(source.clone(), partial_copy(registry, "zadd", source, entries));
         commands = command(registry, "zrangestore", target, [&*source.name, b"0", b"-1"]);
-    } else if let Some(pivot) = narrow.pivot(&operands).filter(|_| operands.values().any(Operand::is_long)) {
+    } else if let Some(pivot) = narrow.pivot(&operands).filter(|_| operands.values().any(Input::is_long)) {
         take_long(attempt, &mut operands, |key| key == pivot).await?;
         filter_long(attempt, &mut operands, pivot).await?;
     }
     take_long(attempt, &mut operands, |_| true).await?;
     let values =
-        operands.into_values().filter_map(|operand| if let Operand::Whole(value) = operand { Some(value) } else { None });
+        operands.into_values().filter_map(|operand| if let Input::Whole(value) = operand { Some(value) } else { None });
     let copies = Copies { values: values.collect(), commands: &commands, replies: BTreeMap::new() };
     strategies::run_on_copies(attempt, plan, copies).await
 }
@@ -174,8 +174,8 @@ async fn lock(attempt: &mut Attempt<'_, impl Nodes>, plan: &Plan, narrow: &Narro
     };
     let mut operands = Operands::new();
     for (key, Reply { answers, .. }) in replies {
-        let operand = match Operand::read(answers.concat()).ok_or(Trouble::Away)? {
-            Operand::Long { type_name, version, .. } if !(narrow.sources.contains(&key) && narrow.takes(&type_name)) => {
+        let operand = match Input::read(answers.concat()).ok_or(Trouble::Away)? {
+            Input::Long { type_name, version, .. } if !(narrow.sources.contains(&key) && narrow.takes(&type_name)) => {
                 // The command overwrites it, or fails on its type, as it does with any string.
                 whole(&images::Value {
                     kind: Kind::STRING,
@@ -203,7 +203,7 @@ async fn take_long(
         operands.iter().filter(|(key, operand)| operand.is_long() && is_selected(key)).map(|(key, _)| key.clone()).collect();
     let answers =
         read(attempt, keys.iter().map(|key| (key.clone(), batch_of(&Question::take(key), registry))).collect()).await?;
-    operands.extend(keys.into_iter().zip(answers.into_iter().map(Operand::Whole)));
+    operands.extend(keys.into_iter().zip(answers.into_iter().map(Input::Whole)));
     Ok(())
 }
 
@@ -213,9 +213,9 @@ async fn filter_long(attempt: &mut Attempt<'_, impl Nodes>, operands: &mut Opera
     let (members, mut asked) = (members_of(registry, pivot, &operands[pivot]), Vec::new());
     for (key, operand) in operands.iter_mut().filter(|(_, operand)| operand.bytes() >= bytes_min) {
         match operand {
-            Operand::Whole(_) => {}
-            Operand::Long { .. } if members.is_empty() => *operand = Operand::Whole(ABSENT.into()),
-            Operand::Long { type_name, .. } => asked.push((key.clone(), type_name == b"zset")),
+            Input::Whole(_) => {}
+            Input::Long { .. } if members.is_empty() => *operand = Input::Whole(ABSENT.into()),
+            Input::Long { type_name, .. } => asked.push((key.clone(), type_name == b"zset")),
         }
     }
     let question = |(key, has_scores): &(KeyName, bool)| {
@@ -253,8 +253,8 @@ async fn read(attempt: &mut Attempt<'_, impl Nodes>, reads: Vec<(KeyName, Batch)
 }
 
 /// The members of a whole set or sorted set; none for any other value, on which the command fails anyway.
-fn members_of(registry: &Registry, key: &KeyName, operand: &Operand) -> Vec<Vec<u8>> {
-    let Operand::Whole(value) = operand else { return Vec::new() };
+fn members_of(registry: &Registry, key: &KeyName, operand: &Input) -> Vec<Vec<u8>> {
+    let Input::Whole(value) = operand else { return Vec::new() };
     let mut images =
         strategies::take(&mut Several::new([key.clone()]), registry, std::slice::from_ref(value)).unwrap_or_default();
     let images = images.entry(key.database).or_default();
@@ -263,17 +263,17 @@ fn members_of(registry: &Registry, key: &KeyName, operand: &Operand) -> Vec<Vec<
 }
 
 /// The value that `SADD` or `ZADD` with these arguments makes.
-fn partial_copy(registry: &Registry, name: &str, key: &KeyName, arguments: Vec<&[u8]>) -> Operand {
+fn partial_copy(registry: &Registry, name: &str, key: &KeyName, arguments: Vec<&[u8]>) -> Input {
     let mut images = Images::default();
     run(registry, &command(registry, name, key, arguments), &mut images);
-    images.take_out(&key.name).and_then(|image| image.value).map_or(Operand::Whole(ABSENT.into()), |value| whole(&value))
+    images.take_out(&key.name).and_then(|image| image.value).map_or(Input::Whole(ABSENT.into()), |value| whole(&value))
 }
 
 /// A value as `pass|take` shows it.
-fn whole(value: &images::Value) -> Operand {
+fn whole(value: &images::Value) -> Input {
     let ((head, packed), mut answer) = (transfer::write(value), Vec::new());
     Answer::new(&mut answer, Protocol::Resp2).bulk(&[head, packed].concat());
-    Operand::Whole(answer)
+    Input::Whole(answer)
 }
 
 /// Runs a command on copies, unseen by clients and statistics.

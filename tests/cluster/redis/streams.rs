@@ -58,3 +58,26 @@ fn the_commands_of_redis_8_reach_the_replicas() {
         (0..2).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
     }
 }
+
+/// The reads of many consumers run at once, and their clients are on different cores.
+#[test]
+fn many_consumers_get_the_entries_of_one_transaction_in_their_order() {
+    let ring = settled_ring("2");
+    let mut producer = Redis::connect(&ring.id(1));
+    producer.ask("XGROUP CREATE idle workers $ MKSTREAM");
+    for key in ["jobs", "mails", "tasks", "events"] {
+        producer.ask(&format!("XGROUP CREATE {key} workers $ MKSTREAM"));
+        let command = |number| format!("XREADGROUP GROUP workers c{number} COUNT 1 BLOCK 0 STREAMS idle {key} > >");
+        let mut consumers: Vec<Redis> = (0..30).map(|number| Redis::waiting(&ring.id(0), &command(number))).collect();
+        let mut reader = Redis::waiting(&ring.id(0), &format!("XREAD COUNT 1 BLOCK 0 STREAMS {key} {key} 25 99"));
+        for range in [0..20, 20..31] {
+            let adds: String = range.clone().map(|number| format!("XADD {key} {} number {number}; ", number + 1)).collect();
+            producer.ask(&format!("MULTI; {adds}EXEC"));
+            for (number, consumer) in consumers.iter_mut().enumerate().filter(|(number, _)| range.contains(number)) {
+                assert_eq!(consumer.answer().rsplit(' ').next(), Some(&*number.to_string()));
+            }
+        }
+        assert_eq!(reader.answer(), format!("{key} 26-0 number 25"));
+        assert!(producer.ask(&format!("XPENDING {key} workers")).starts_with("30 1-0 30-0"));
+    }
+}

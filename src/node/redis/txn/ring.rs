@@ -221,7 +221,8 @@ pub fn send(cores: &Cores, core: usize, name: &KeyName, call: Call, words: Vec<u
     submit(cores, core, Request { key: name.clone(), call, value: words, words: Vec::new() })
 }
 
-fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }: Request) -> Receiver<Vec<u8>> {
+/// Sends a request through `core` to its key's coordinator.
+pub(super) fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }: Request) -> Receiver<Vec<u8>> {
     let (sender, receiver) = bounded(1);
     let order = move |core: &mut Core| {
         let origin = core.bridge.expect(sender);

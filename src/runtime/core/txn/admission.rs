@@ -3,7 +3,7 @@
 //! | cause | the thread gets a request if |
 //! |---|---|
 //! | the node | a client monitors; it must be refused under `--disable_cross_node` |
-//! | the commands | one is about the node or another database; it tracks keys; it is a blocking read of streams |
+//! | the commands | one is about the node or another database; it tracks keys; it is an embedding program's, and may block |
 //! | the keys | one has an upstream |
 //! | the work | it copies values between nodes; its script runs here, command by command; it is long |
 //!
@@ -48,6 +48,8 @@ pub(super) enum Form {
     Commands,
     /// A blocking pop.
     Pop,
+    /// `XREAD` or `XREADGROUP`.
+    Read,
     Scripts(Reach),
     Watch,
     Unwatch,
@@ -124,7 +126,9 @@ impl Job {
         let job = txn::Job { watched: &self.watched, ..txn::Job::new(registry, batch, self.protocol()) };
         match reach::of_batch(registry, scripts, batch) {
             None if self.may_wait() && is_pop(registry, batch) => Some(Form::Pop),
-            None if self.may_wait() && !Blocking::new(registry, batch.clone()).is_move() => None,
+            None if self.may_wait() && !Blocking::new(registry, batch.clone()).is_move() => {
+                Blocking::new(registry, batch.clone()).with_request(context.now.unix_ms, |_, _| Form::Read)
+            }
             None => (self.keys.len() < 2 || !job.copies_values()).then_some(Form::Commands),
             Some(Reach::Closed) => Some(Form::Scripts(Reach::Closed)),
             Some(Reach::Open) => txn::together_key(job).map(|_| Form::Scripts(Reach::Open)),
@@ -141,10 +145,15 @@ impl Job {
             hashes.push(key.whole_hash());
         }
         let is_awaited = |hash: &u64| engine.awaits(*hash) || services.keys_of_waiters.may_contain(*hash);
-        self.awaited_hashes = hashes.iter().copied().filter(is_awaited).collect();
+        // A plain read of streams takes nothing from other clients.
+        if !matches!(self.form, Form::Read)
+            || self.batch().is_some_and(|batch| batch::calls(&batch.bytes).any(|(call, _)| call.writes))
+        {
+            self.awaited_hashes = hashes.iter().copied().filter(is_awaited).collect();
+        }
         let is_cross_node = !have_one_owner(&context.shard.cluster.as_ref()?.view, all());
-        // The coordinator executes a job on one key, and one that may reach any, without a lock.
-        if hashes.len() > 1 && !matches!(self.form, Form::Scripts(Reach::Open)) {
+        // The coordinator executes a job on one key, one that may reach any, and reads of streams without a lock.
+        if hashes.len() > 1 && !matches!(self.form, Form::Scripts(Reach::Open) | Form::Read) {
             self.locked_hashes = hashes;
         }
         self.is_cross_node = is_cross_node;

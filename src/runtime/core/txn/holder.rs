@@ -21,7 +21,8 @@ use crate::runtime::context::Context;
 use crate::runtime::shared::Shared;
 use crate::runtime::shared::copies::{self, Copies};
 use crate::time::Monotonic;
-use crate::txn::{self, Failure, Nodes, Outcome, Request};
+use crate::txn::{self, Failure, Nodes, Outcome, Request, stream_reads};
+use crate::types::blocking::Blocking;
 
 /// The remaining steps of a job.
 pub(super) struct Steps {
@@ -33,6 +34,12 @@ pub(super) struct Steps {
 pub(super) enum Ending {
     Done(Outcome),
     Failed(Failure),
+    /// A read of streams has found nothing. Its client waits with this command, whose `$` are ids now.
+    Reader {
+        command: Blocking,
+        patience_ms: Option<u64>,
+        nothing: Vec<u8>,
+    },
     /// Of the keys of a `WATCH`.
     Versions(Vec<u64>),
     /// No coordinator can execute its scripts now. Nothing was done.
@@ -76,6 +83,7 @@ impl Steps {
             let job = txn::Job { watched: &watched, ..txn::Job::new(registry, &batch, protocol) };
             let result = match form {
                 Form::Watch | Form::Unwatch => return Ending::Versions(txn::versions_of(&mut holder, registry, &keys).await),
+                Form::Read => return holder.read_streams(Blocking::new(registry, batch.clone())).await,
                 Form::Commands | Form::Pop => txn::execute(&mut holder, job).await.map(Some),
                 Form::Scripts(reach) => txn::as_whole(&mut holder, job, reach).await.map(|reply| reply.map(Outcome::Answered)),
             };
@@ -95,6 +103,16 @@ impl Steps {
 
     pub fn take_events(&self) -> Option<Vec<Event>> {
         Some(std::mem::take(&mut self.mailbox.borrow_mut().events)).filter(|events| !events.is_empty())
+    }
+}
+
+impl Holder {
+    async fn read_streams(&mut self, mut command: Blocking) -> Ending {
+        let (registry, now_ms) = (self.registry, self.shared.clock.now().unix_ms);
+        match stream_reads::try_first(self, registry, &mut command, now_ms).await {
+            Some(Outcome::Waits(patience_ms, nothing)) => Ending::Reader { command, patience_ms, nothing },
+            outcome => outcome.map_or(Ending::NotTaken, Ending::Done),
+        }
     }
 }
 

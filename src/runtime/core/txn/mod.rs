@@ -1,4 +1,4 @@
-//! Drives the transactions, scripts, pops and commands on several keys of this core's clients in a ring, many at once.
+//! Drives the transactions, scripts, blocking commands and commands on several keys of this core's clients in a ring, many at once.
 //!
 //! ```text
 //!   request --+-- `admission` --> queued behind the jobs that lock one of its keys --> running --> reply
@@ -234,15 +234,16 @@ impl Core {
 
     fn finish(&mut self, Running { job, steps, .. }: Running, ending: Ending) {
         job.locked_hashes.iter().for_each(|hash| _ = self.jobs.locked.remove(hash));
-        let (ticket, cross_node) = (job.request.ticket, &job.cross_node);
+        let (ticket, cross_node, registry) = (job.request.ticket, &job.cross_node, self.context.protocol.registry);
         let bytes = match ending {
             Ending::NotTaken => return self.leave_to_thread(job.request),
             Ending::Versions(versions) => self.add_watches(&job, versions).to_vec(),
             Ending::Failed(failure) => cross_node.fail(failure),
+            Ending::Reader { command, patience_ms, nothing } => return self.park(ticket, command, patience_ms, nothing),
             Ending::Done(Outcome::Waits(patience_ms, nothing)) if job.may_wait() => {
                 return match &job.waiter {
                     Some(ForWaiter { result, .. }) => _ = result.send(Attempted::Ran(Outcome::Waits(patience_ms, nothing))),
-                    None => self.park(job, patience_ms, nothing),
+                    None => self.park(ticket, Blocking::new(registry, job.into_batch()), patience_ms, nothing),
                 };
             }
             Ending::Done(Outcome::Answered(bytes) | Outcome::Waits(_, bytes)) => {
@@ -259,7 +260,7 @@ impl Core {
             return;
         }
         if job.may_wait() {
-            let command = Blocking::new(self.context.protocol.registry, job.into_batch());
+            let command = Blocking::new(registry, job.into_batch());
             return blocking::deliver_or_undo(self, Served { ticket, command, bytes });
         }
         self.note_if_slow(&job);
@@ -283,10 +284,9 @@ impl Core {
     }
 
     /// Lets the transaction thread begin the wait of a client whose first attempt has found nothing.
-    fn park(&mut self, job: Job, patience_ms: Option<u64>, nothing: Vec<u8>) {
-        let client = Client { core: self.id(), ticket: job.request.ticket };
-        if blocking::is_there(self, client.ticket) {
-            let command = Blocking::new(self.context.protocol.registry, job.into_batch());
+    fn park(&mut self, ticket: Ticket, command: Blocking, patience_ms: Option<u64>, nothing: Vec<u8>) {
+        let client = Client { core: self.id(), ticket };
+        if blocking::is_there(self, ticket) {
             self.shared().services.waiters().newcomers.push(Waiter::new(client, command, patience_ms, nothing));
             self.show_table_to_thread();
         }

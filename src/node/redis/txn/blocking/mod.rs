@@ -11,12 +11,13 @@
 //! In a ring, another node may have written the key. So each awaited key is polled once a round unless it is dormant, and also
 //! before any command on it from this node's clients.
 //!
-//! `rounds` serves the pops and moves of a ring, and `streams` the waiters that read streams. `subscriptions` makes idle keys dormant,
+//! `rounds` and `readers` serve the waiters of a ring, and `streams` the other readers of streams. `subscriptions` makes idle keys dormant,
 //! and `requeue` puts undelivered elements back.
 //!
 //! Lives here: the start and end of a wait. Not here: the commands' arguments (`types::blocking`), the socket
 //! (`runtime::connection`).
 
+mod readers;
 pub(super) mod requeue;
 pub(super) mod rounds;
 mod streams;
@@ -153,6 +154,10 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
 /// Begins the wait of a client whose first attempt has found nothing.
 fn park(transactions: &mut Transactions, waiter: Waiter) {
     let client = waiter.client;
+    // An entry may have come since the attempt, and left the other readers of a dormant key waiting.
+    if transactions.is_ring() && !waiter.command.wants().is_empty() {
+        transactions.active_keys.add(&waiter.keys);
+    }
     let keys = insert(transactions, waiter);
     // On a standalone node, the cores began to await the keys when they took them back.
     if transactions.is_ring() {
@@ -189,11 +194,8 @@ pub(super) fn handle_wakeups(transactions: &mut Transactions, client: Client, ha
     });
 }
 
-/// As `serve` in a ring, but returns before the pops and moves are served.
+/// As `serve` in a ring, but returns before the waiters are served.
 fn begin_serving(transactions: &mut Transactions, keys: &[KeyName], follower: Option<Follower>) {
-    if transactions.paused.is_none() {
-        streams::serve(transactions, keys);
-    }
     rounds::begin(transactions, keys, follower.map(Arc::new));
 }
 
@@ -228,12 +230,12 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
     if transactions.paused.is_some() {
         return;
     }
+    if transactions.is_ring() {
+        return rounds::serve(transactions, keys);
+    }
     let asking = transactions.asking;
     let mut others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters().has_only_readers(key)).cloned().collect();
-    streams::serve(transactions, keys);
-    if transactions.is_ring() {
-        rounds::serve(transactions, &std::mem::take(&mut others));
-    }
+    keys.iter().for_each(|key| streams::serve(transactions, key));
     // A move may serve further waiters. The first key stays locked until the chain ends, which may be at that key.
     while !others.is_empty() {
         for keys in std::mem::take(&mut others).chunks(LOOKS_MAX) {

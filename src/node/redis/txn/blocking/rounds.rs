@@ -1,4 +1,4 @@
-//! Serves the pops and moves that wait in a ring, on many keys at once, without waiting for the network.
+//! Serves the clients that wait in a ring, on many keys at once, without waiting for the network.
 //!
 //! ```text
 //!   begin(key) --> TYPE --a value--> the oldest waiter's attempt, as a job of its core --an element--> the next 2, 4, 8 .. attempts
@@ -11,7 +11,7 @@
 //! Several pops at once are jobs of the key's core, so that they reach the coordinator in the order of their waiters.
 //!
 //! Lives here: the rounds. Not here: when one is due (`blocking`, `subscriptions`), an attempt's steps (`runtime::core::txn`), readers of
-//! streams (`streams`).
+//! streams, who come first (`readers`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select, TryRecvError, bounded};
 
+use super::readers::Readers;
 use super::{Claimed, LOOKS_MAX, ask_kind, deliver, ends_wait, finish, is_there, read_kind, remove};
 use crate::call::Kind;
 use crate::key::KeyName;
@@ -38,7 +39,7 @@ pub(in crate::node::redis::txn) struct Rounds {
     /// Those of them that have no running round.
     queued: VecDeque<KeyName>,
     /// The waiters whose attempts are running.
-    attempting: BTreeSet<Turn>,
+    pub(super) attempting: BTreeSet<Turn>,
 }
 
 /// A request that gives way to the waiters of some keys. Each of their rounds holds a reference, and the last one lets it go on.
@@ -57,6 +58,7 @@ struct Round {
 }
 
 enum Stage {
+    Reading(Readers),
     Looking(Receiver<Vec<u8>>),
     /// Without attempts, the next waiter is in one on another of its keys.
     Attempting(Wave),
@@ -78,6 +80,17 @@ struct Attempt {
     result: Receiver<Attempted>,
 }
 
+impl Stage {
+    /// Whether it waits for the attempt of another round.
+    fn is_behind(&self) -> bool {
+        match self {
+            Self::Reading(readers) => readers.awaited().is_none(),
+            Self::Looking(_) => false,
+            Self::Attempting(wave) => wave.attempts.is_empty(),
+        }
+    }
+}
+
 impl Rounds {
     pub(super) fn is_running(&self, key: &KeyName) -> bool {
         self.running.contains_key(key)
@@ -87,6 +100,7 @@ impl Rounds {
         let mut select = Select::new();
         for round in self.running.values() {
             match &round.stage {
+                Stage::Reading(readers) => _ = readers.awaited().map(|reply| select.recv(reply)),
                 Stage::Looking(reply) => _ = select.recv(reply),
                 Stage::Attempting(wave) => _ = wave.attempts.front().map(|attempt| select.recv(&attempt.result)),
             }
@@ -108,10 +122,7 @@ impl Rounds {
 
 /// Asks for a round on each of these keys. A `follower` goes on when all of them have ended.
 pub(super) fn begin(transactions: &mut Transactions, keys: &[KeyName], follower: Option<Arc<Follower>>) {
-    for key in keys {
-        if transactions.paused.is_some() || transactions.waiters().has_only_readers(key) {
-            continue;
-        }
+    for key in if transactions.paused.is_some() { &[] } else { keys } {
         let Rounds { running, wanted, queued, .. } = &mut transactions.rounds;
         if !wanted.contains_key(key) && !running.contains_key(key) {
             // A client waits for this one, and the queue may hold the polls of all keys.
@@ -147,9 +158,16 @@ pub(in crate::node::redis::txn) fn advance(transactions: &mut Transactions) {
     if transactions.rounds.running.is_empty() {
         return;
     }
-    let (asking, mut rounds) = (transactions.asking, Vec::from_iter(std::mem::take(&mut transactions.rounds.running)));
-    // The attempts first, because their ends let the rounds behind them go on.
-    rounds.sort_by_key(|(_, round)| matches!(&round.stage, Stage::Attempting(wave) if wave.attempts.is_empty()));
+    let asking = transactions.asking;
+    step_each(transactions, |_| true);
+    // No reply wakes a round that is behind an attempt, and that attempt may just have ended.
+    step_each(transactions, Stage::is_behind);
+    transactions.asking = asking;
+    start_queued(transactions);
+}
+
+fn step_each(transactions: &mut Transactions, is_due: fn(&Stage) -> bool) {
+    let rounds = Vec::from_iter(transactions.rounds.running.extract_if(|_, round| is_due(&round.stage)));
     for (key, Round { stage, followers }) in rounds {
         if let Some(stage) = step(transactions, &key, stage) {
             transactions.rounds.running.insert(key, Round { stage, followers });
@@ -160,8 +178,6 @@ pub(in crate::node::redis::txn) fn advance(transactions: &mut Transactions) {
             transactions.rounds.queued.push_front(key);
         }
     }
-    transactions.asking = asking;
-    start_queued(transactions);
 }
 
 fn start_queued(transactions: &mut Transactions) {
@@ -169,7 +185,9 @@ fn start_queued(transactions: &mut Transactions) {
         && let Some(key) = transactions.rounds.queued.pop_front()
     {
         let followers = transactions.rounds.wanted.remove(&key).unwrap_or_default();
-        let stage = Stage::Looking(ask_kind(transactions, &key));
+        let mut readers = Readers::new();
+        let has_readers = readers.step(transactions, &key);
+        let stage = if has_readers { Stage::Reading(readers) } else { Stage::Looking(ask_kind(transactions, &key)) };
         transactions.rounds.running.insert(key, Round { stage, followers });
     }
 }
@@ -177,6 +195,13 @@ fn start_queued(transactions: &mut Transactions) {
 /// The next stage of a round, which is the same one while its reply has not come. `None` at its end.
 fn step(transactions: &mut Transactions, key: &KeyName, stage: Stage) -> Option<Stage> {
     let mut wave = match stage {
+        Stage::Reading(mut readers) => {
+            if readers.step(transactions, key) {
+                return Some(Stage::Reading(readers));
+            }
+            let has_others = transactions.waiters().awaits(key) && !transactions.waiters().has_only_readers(key);
+            return has_others.then(|| Stage::Looking(ask_kind(transactions, key)));
+        }
         Stage::Looking(reply) => match reply.try_recv() {
             Err(TryRecvError::Empty) => return Some(Stage::Looking(reply)),
             reply => Wave {
@@ -276,4 +301,4 @@ fn release(transactions: &Transactions, follower: Arc<Follower>) {
 }
 
 /// The most attempts of one round at once. Those behind the last element are in vain.
-const WAVE_COUNT_MAX: usize = 64;
+pub(super) const WAVE_COUNT_MAX: usize = 64;
