@@ -25,7 +25,8 @@ impl Node {
     fn with(options: &str) -> Self {
         let program = program();
         for _ in 0..20 {
-            let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+            // Below the ports of clients: after a test with many connections, most of those cannot be bound for a minute.
+            let port = 14_000 + TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port() % 1000 * 4;
             let line =
                 format!("--ip 127.0.0.1 --cores 2 --memory_size 64 --port {port} --shard_ports {}", port.saturating_add(1));
             let mut node = Command::new(&program);
