@@ -47,6 +47,11 @@ impl Request {
         }
     }
 
+    /// Whether it asks for the lock of its key.
+    pub(crate) fn takes_lock(&self) -> bool {
+        matches!(Claim::from_words(&self.words), Some((_, Claim::Hold { .. } | Claim::TryHold { .. })))
+    }
+
     /// A request without a claim.
     pub(crate) fn asking(question: &Question, registry: &Registry) -> Self {
         let (call, value) = question.call(registry);

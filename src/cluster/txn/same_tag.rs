@@ -36,7 +36,7 @@ use crate::txn::lock_request::Claim;
 use crate::txn::plan::{self, Flow};
 use crate::version::Version;
 
-/// The groups whose replicas are in flight: at most one for each node of the ring.
+/// The groups whose replicas are in flight.
 #[derive(Default)]
 pub(in crate::cluster) struct Groups(Vec<Group>);
 

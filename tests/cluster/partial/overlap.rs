@@ -39,6 +39,10 @@ fn transactions_scripts_and_pops_of_different_clients_overlap() {
         ("EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 {f#}1 {f#}2", "2"),
         ("RPUSH g# job; BLPOP g# 5", "g# job"),
         ("RPUSH h# job; BLMOVE h# i# LEFT LEFT 5", "job"),
+        ("MULTI; SADD {common}1 #; SADD {common}2 #; EXEC", "1 1"),
+        ("EVAL return(redis.call('sadd',KEYS[1],ARGV[1])+redis.call('sadd',KEYS[2],ARGV[1])) 2 {common}3 {common}4 #", "2"),
+        ("XADD s# 1 f v; XREAD BLOCK 5000 STREAMS s# 0", "s# 1-0 f v"),
+        ("XGROUP CREATE s# g 0; XREADGROUP GROUP g c BLOCK 5000 STREAMS s# >", "s# 1-0 f v"),
         ("SELECT 2; EVAL return(redis.call('incr',ARGV[1])) 0 j#", "1"),
     ];
     for (commands, expected) in stories {
@@ -105,6 +109,23 @@ fn many_transactions_on_the_same_keys_all_take_effect_once() {
     let mut expected: Vec<String> = (2..CLIENTS_COUNT + 2).map(|count| format!("{count} {count} {count}")).collect();
     [&mut replies, &mut expected].into_iter().for_each(|lines| lines.sort());
     assert_eq!(replies, expected);
+}
+
+/// A coordinator rejects a group that reads a key whose write is not replicated yet, so these go on with locks.
+#[test]
+#[ignore = "slow"]
+fn transactions_on_one_tag_that_read_each_others_writes_all_take_effect_once() {
+    let nodes = start();
+    let mut clients: Vec<Redis> = (0..CLIENTS_COUNT).map(|number| Redis::connect(&nodes.ring.id(number % 3))).collect();
+    clients[0].ask("MSET {t}0 0 {t}1 0");
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.send(&format!("MULTI; INCR {{t}}{}; GET {{t}}{}; EXEC", number % 2, 1 - number % 2));
+    }
+    let sum_of =
+        |client: &mut Redis| [(); 4].map(|()| client.answer())[3].split(' ').map(|n| n.parse::<usize>().unwrap()).sum();
+    let mut sums: Vec<usize> = clients.iter_mut().map(sum_of).collect();
+    sums.sort_unstable();
+    assert_eq!(sums, Vec::from_iter(1..=CLIENTS_COUNT));
 }
 
 /// Symptom: a pipeline of 50 DELs took 40 times as long as one of SETs. Cause: each waited for the one before.

@@ -75,6 +75,7 @@ fn many_waiters_get_the_elements_of_one_push_in_their_order() {
         for key in ["jobs", "mails", "tasks", "events"] {
             let command = |number: usize| match number % 9 {
                 4 => format!("BLMOVE {key} moved LEFT RIGHT 0"),
+                6 | 7 => format!("BLMOVE {key} {{{key}}}:moved LEFT RIGHT 0"),
                 _ => format!("BLPOP other {key} 0"),
             };
             let mut waiters: Vec<Redis> = (0..30).map(|number| Redis::waiting(here, &command(number))).collect();

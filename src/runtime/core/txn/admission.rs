@@ -33,6 +33,8 @@ pub(super) struct Job {
     pub watched: Vec<(KeyName, u64)>,
     /// The whole hashes of the keys that it may lock.
     pub locked_hashes: Vec<u64>,
+    /// It runs beside other jobs on its keys, because their one coordinator will probably execute it without locks.
+    pub is_optimistic: bool,
     /// The whole hashes of the keys for which clients of this node may be blocked. Those go first.
     pub awaited_hashes: Vec<u64>,
     /// It is an attempt of a client that is blocked already.
@@ -71,6 +73,7 @@ impl Job {
             locked_hashes,
             awaited_hashes,
             waiter,
+            is_optimistic: false,
             is_cross_node: false,
             cross_node,
             began_ns,
@@ -156,8 +159,15 @@ impl Job {
         if hashes.len() > 1 && !matches!(self.form, Form::Scripts(Reach::Open) | Form::Read) {
             self.locked_hashes = hashes;
         }
+        self.is_optimistic =
+            self.watched.is_empty() && self.keys.windows(2).all(|pair| pair[0].routing_hash() == pair[1].routing_hash());
         self.is_cross_node = is_cross_node;
         (!(is_cross_node && self.cross_node.is_disabled)).then_some(())
+    }
+
+    /// The whole hashes of the keys on which no other job of this core may start while it runs.
+    pub fn exclusive_hashes(&self) -> &[u64] {
+        if self.is_optimistic { &[] } else { &self.locked_hashes }
     }
 
     pub fn batch(&self) -> Option<&Batch> {

@@ -9,6 +9,7 @@
 //!
 //! A *job* is one such request. Its steps are a future of `crate::txn`, which is polled when all its replies have come, so no core waits
 //! for the network. Jobs on the same keys would only wait for each other's locks, until those expire. So they queue here instead.
+//! A job on one hash tag needs no locks unless its coordinator rejects it. Only then does it queue, and begin again.
 //!
 //! A job on a key for which clients are blocked first waits until the thread has served those. Their attempts are jobs too.
 //!
@@ -53,7 +54,7 @@ pub(super) struct Jobs {
     yielded_count: u64,
     /// The keys that running jobs may lock, by their whole hashes.
     locked: HashSet<u64, ahash::RandomState>,
-    /// The cluster had no room for a request.
+    /// The cluster had no room for a request, or a job has gone back to the queue.
     has_unsent: bool,
 }
 
@@ -105,7 +106,8 @@ impl Core {
 
     #[inline(never)]
     fn run_jobs(&mut self) {
-        (self.bridge.has_replies, self.jobs.has_unsent) = (false, false);
+        self.bridge.has_replies = false;
+        let had_unsent = std::mem::take(&mut self.jobs.has_unsent);
         let counts = |jobs: &Jobs| [jobs.running.len(), jobs.queued.len()];
         let before = counts(&self.jobs);
         for request in std::mem::take(&mut self.context.mesh.ring_jobs) {
@@ -116,7 +118,7 @@ impl Core {
             }
         }
         std::mem::take(&mut self.jobs.running).into_iter().for_each(|running| self.resume(running));
-        if counts(&self.jobs) != before {
+        if had_unsent || counts(&self.jobs) != before {
             self.start_queued();
         }
     }
@@ -159,7 +161,7 @@ impl Core {
                 wanted.extend(&job.locked_hashes);
                 self.jobs.queued.push_back(job);
             } else if !job.may_wait() || self.client_seen(&job).is_some() {
-                self.jobs.locked.extend(&job.locked_hashes);
+                self.jobs.locked.extend(job.exclusive_hashes());
                 let (steps, (unsent, awaited, replies)) = (Steps::new(&job, &self.context), Default::default());
                 self.resume(Running { job, steps, unsent, awaited, replies, has_sent_write: false });
             }
@@ -171,6 +173,14 @@ impl Core {
         while self.exchange_for(&mut running) {
             match running.steps.resume(std::mem::take(&mut running.replies)) {
                 Ok(ending) => return self.finish(running, ending),
+                Err(requests)
+                    if running.job.is_optimistic
+                        && !running.job.locked_hashes.is_empty()
+                        && requests.iter().any(Request::takes_lock) =>
+                {
+                    self.jobs.has_unsent = true;
+                    return self.jobs.queued.push_back(Job { is_optimistic: false, ..running.job });
+                }
                 Err(requests) => self.begin_step(&mut running, requests),
             }
         }
@@ -233,7 +243,7 @@ impl Core {
     }
 
     fn finish(&mut self, Running { job, steps, .. }: Running, ending: Ending) {
-        job.locked_hashes.iter().for_each(|hash| _ = self.jobs.locked.remove(hash));
+        job.exclusive_hashes().iter().for_each(|hash| _ = self.jobs.locked.remove(hash));
         let (ticket, cross_node, registry) = (job.request.ticket, &job.cross_node, self.context.protocol.registry);
         let bytes = match ending {
             Ending::NotTaken => return self.leave_to_thread(job.request),

@@ -8,7 +8,7 @@
 //!
 //! A *round* serves the waiters of one key in their order, while the key has elements. A key has one round at a time, and a waiter one
 //! attempt. A request that gives way needs a round that begins after it, because its client may just have pushed an element.
-//! Several pops at once are jobs of the key's core, so that they reach the coordinator in the order of their waiters.
+//! Several attempts at once are jobs of the key's core, so that they reach the coordinator in the order of their waiters.
 //!
 //! Lives here: the rounds. Not here: when one is due (`blocking`, `subscriptions`), an attempt's steps (`runtime::core::txn`), readers of
 //! streams, who come first (`readers`).
@@ -234,16 +234,18 @@ fn begin_wave(transactions: &mut Transactions, key: &KeyName, wave: &mut Wave) -
     while wave.attempts.len() < count
         && let Some(waiter) = Claimed::next(transactions, key, wave.last)
     {
-        let (turn, client, is_pop) = (waiter.turn, waiter.client, is_pop(transactions.registry, &waiter.command.batch));
+        let (turn, client) = (waiter.turn, waiter.client);
+        let is_one_step = is_pop(transactions.registry, &waiter.command.batch)
+            || waiter.command.target().is_some_and(|target| target.routing_hash() == key.routing_hash());
         if !waiter.command.takes(wave.kind) {
             wave.last = turn;
             continue;
         }
-        if transactions.rounds.attempting.contains(&turn) || !(is_pop || wave.attempts.is_empty()) {
+        if transactions.rounds.attempting.contains(&turn) || !(is_one_step || wave.attempts.is_empty()) {
             return true;
         }
         wave.last = turn;
-        let seen = (is_pop && count > 1).then(|| transactions.cores.shared.clock.now());
+        let seen = (is_one_step && count > 1).then(|| transactions.cores.shared.clock.now());
         if seen.is_some() && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
@@ -254,8 +256,8 @@ fn begin_wave(transactions: &mut Transactions, key: &KeyName, wave: &mut Wave) -
         transactions.rounds.attempting.insert(turn);
         wave.attempts.push_back(Attempt { waiter, result });
         wave.next_count = (2 * count).min(WAVE_COUNT_MAX);
-        // A move takes locks, so a later pop could overtake it.
-        if !is_pop {
+        // A move to another hash tag takes locks, so a later attempt could overtake it.
+        if !is_one_step {
             break;
         }
     }
