@@ -39,8 +39,6 @@ fn transactions_scripts_and_pops_of_different_clients_overlap() {
         ("EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 {f#}1 {f#}2", "2"),
         ("RPUSH g# job; BLPOP g# 5", "g# job"),
         ("RPUSH h# job; BLMOVE h# i# LEFT LEFT 5", "job"),
-        ("MULTI; SADD {common}1 #; SADD {common}2 #; EXEC", "1 1"),
-        ("EVAL return(redis.call('sadd',KEYS[1],ARGV[1])+redis.call('sadd',KEYS[2],ARGV[1])) 2 {common}3 {common}4 #", "2"),
         ("XADD s# 1 f v; XREAD BLOCK 5000 STREAMS s# 0", "s# 1-0 f v"),
         ("XGROUP CREATE s# g 0; XREADGROUP GROUP g c BLOCK 5000 STREAMS s# >", "s# 1-0 f v"),
         ("SELECT 2; EVAL return(redis.call('incr',ARGV[1])) 0 j#", "1"),
@@ -56,6 +54,23 @@ fn transactions_scripts_and_pops_of_different_clients_overlap() {
         });
         assert!(count < CLIENTS_COUNT / 2, "{commands}: {count}");
     }
+}
+
+/// Symptom: 32 workers of one queue got twice the jobs of one. Cause: each core ran one job on a key at a time, even without locks.
+#[test]
+#[ignore = "slow"]
+fn transactions_and_scripts_on_the_same_keys_of_one_tag_overlap() {
+    let nodes = start();
+    let mut clients = [(); 5 * CLIENTS_COUNT].map(|()| Redis::connect(&nodes.ring.id(0)));
+    let script = "EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 {q}1 {q}2";
+    for commands in ["MULTI; INCR {q}1; INCR {q}2; EXEC", script] {
+        let count = writes_during(&nodes, || {
+            clients.iter_mut().for_each(|client| client.send(commands));
+            clients.iter_mut().for_each(|client| commands.split("; ").for_each(|_| _ = client.answer()));
+        });
+        assert!(count < CLIENTS_COUNT / 2, "{commands}: {count}");
+    }
+    assert_eq!(clients[0].ask("MGET {q}1 {q}2"), format!("{0} {0}", 10 * CLIENTS_COUNT));
 }
 
 /// Symptom: a transaction took two round trips for each key.
