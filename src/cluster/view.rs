@@ -357,6 +357,28 @@ impl View {
         self.target.as_ref().filter(|target| target.is_moving)
     }
 
+    /// The view in which this one's change has ended, if a core that goes on to `next` may have skipped it.
+    pub(super) fn skipped_before(&self, next: &View) -> Option<Self> {
+        let TargetLayout { ring, peers, .. } = self.moving_target()?;
+        let goes_on = next.target.as_ref().is_some_and(|target| target.ring.view() == ring.view());
+        if next.me_index.is_none() || next.ring.view() == ring.view() || (goes_on && next.ring.view() == self.ring.view()) {
+            return None;
+        }
+        let index_of = |id: &NodeId| ring.index_of(id.as_str());
+        Some(Self {
+            ring: ring.clone(),
+            target: None,
+            nodes: self.nodes.clone(),
+            me: self.me,
+            me_index: index_of(self.id_of(self.me)),
+            id: ring.view(),
+            peers: peers.clone(),
+            indexes: self.seen.iter().map(index_of).collect(),
+            places: self.places.clone(),
+            seen: self.seen.clone(),
+        })
+    }
+
     /// Whether the change that moves data now makes this node the first owner of a bucket.
     pub(super) fn is_first_next(&self, bucket: u32) -> bool {
         let Some(target) = self.moving_target() else { return false };

@@ -42,8 +42,11 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     turn.cluster.links.handle_view(&view);
     let lost: Vec<_> = before.others().filter(|&node| !view.has(node)).flat_map(|node| remove(turn, node)).collect();
     if !turn.is_planted(Mistake::GainsForgotten) {
-        let lacks = |&node: &PeerId| view.may_gain(&before, node) || view.must_fill(&before, node);
-        view.others().filter(lacks).for_each(|node| handoff::on_gain(turn, node, &before));
+        // A change ends without a node that is away. That node may then have the only replica of the items that it was brought.
+        for earlier in [before.clone()].into_iter().chain(before.skipped_before(&view).map(Arc::new)) {
+            let lacks = |&node: &PeerId| view.may_gain(&earlier, node) || view.must_fill(&earlier, node);
+            view.others().filter(lacks).for_each(|node| handoff::on_gain(turn, node, &earlier));
+        }
     }
     handoff::on_view(turn, &before);
     if needs_refill {

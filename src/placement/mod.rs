@@ -143,7 +143,7 @@ pub enum RingError {
 }
 
 /// A layout, ready to be asked. Immutable: a change makes another ring. Some 100 bytes per member.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Ring {
     /// Sorted by id.
     members: Box<[Member]>,

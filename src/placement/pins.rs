@@ -42,14 +42,14 @@ pub enum Holders {
 }
 
 /// The set of each bucket that has one.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Exceptions {
     /// Sorted, disjoint.
     spans: Box<[Span]>,
     sets: Box<[Set]>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Span {
     first: u32,
     last: u32,
@@ -57,7 +57,7 @@ struct Span {
 }
 
 /// The members that hold the buckets of one pin.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Set {
     /// In the given order; in a ranked set by id, which is the order of `ranked`.
     pub nodes: Box<[NodeIndex]>,

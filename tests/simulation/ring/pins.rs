@@ -142,6 +142,15 @@ fn owners_that_go_by_different_layouts_do_not_leave_an_item_to_each_other() {
     assert_eq!(run(31_000_103), [""; 0]);
 }
 
+/// Symptom: with one replica, items were lost although their node had only paused. Cause: it had been brought them by a change that ended
+/// during its pause, and so did the next one. It never saw itself as their owner, and left them to the former one. Cure: a core counts
+/// the target of its last view as a layout that may have served.
+#[test]
+#[ignore = "slow"]
+fn a_node_that_has_skipped_the_view_in_which_it_owned_an_item_brings_it() {
+    assert_eq!(run(12_025_595), [""; 0]);
+}
+
 /// Three nodes with one copy of each of 300 items; the whole ring is being pinned to node 2 alone.
 fn pinning_all(mistake: Option<Mistake>) -> (Story, Tables) {
     let mut plan = plan_of(vec![1; 3], 1, mistake);
