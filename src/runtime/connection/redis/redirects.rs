@@ -60,7 +60,8 @@ struct Examination {
     map: Arc<SlotMap>,
     /// Requests since the start, or since the last redirect.
     passed_count: u32,
-    redirected_at: Monotonic,
+    /// The examination lasts at least until then.
+    lasts_until: Monotonic,
 }
 
 impl Default for Standing {
@@ -87,7 +88,7 @@ impl Redirects {
             let client = self.client.get_or_insert_default();
             if client.standing != Standing::Plain && client.examination.as_ref().is_none_or(|old| old.generation != generation)
             {
-                let begin = |map| Examination { generation, map, passed_count: 0, redirected_at: Monotonic::LONG_AGO };
+                let begin = |map| Examination { generation, map, passed_count: 0, lasts_until: Monotonic::LONG_AGO };
                 client.examination = published.map().filter(|map| map.is_stable).map(begin);
             }
             if client.goes_on(context.at) {
@@ -135,7 +136,7 @@ impl Client {
         let is_over = match self.standing {
             Standing::Plain => true,
             // A forwarded request must not overtake a redirected one of the same pipeline.
-            _ if at < examination.redirected_at + REDIRECT_MS => false,
+            _ if at < examination.lasts_until => false,
             Standing::Following if knows_map => true,
             _ => examination.passed_count >= PASSED_COUNT_MAX,
         };
@@ -161,7 +162,7 @@ impl Client {
         };
         let is_redirected = self.standing == Standing::Following && !map.is_own(slot);
         if is_redirected {
-            (examination.passed_count, examination.redirected_at) = (0, at);
+            (examination.passed_count, examination.lasts_until) = (0, at + REDIRECT_MS);
         }
         is_redirected.then_some(slot)
     }
@@ -192,7 +193,7 @@ mod tests {
         let owners: Vec<u16> = (0..4096).map(|bucket| bucket % period).collect();
         let own_count = owners.iter().filter(|&&owner| owner == 0).count();
         let map = Arc::new(SlotMap { owners, masters: Vec::new(), own: 0, own_count, is_stable: true });
-        client.examination = Some(Examination { generation: 1, map, passed_count: 0, redirected_at: Monotonic::LONG_AGO });
+        client.examination = Some(Examination { generation: 1, map, passed_count: 0, lasts_until: Monotonic::LONG_AGO });
         client
     }
 
@@ -200,7 +201,7 @@ mod tests {
         buckets.into_iter().filter_map(|bucket| client.judge(Some(bucket * 4), NOW)).map(|slot| slot / 4).collect()
     }
 
-    const NOW: Monotonic = Monotonic::from_ms(1_000_000);
+    const NOW: Monotonic = Monotonic::from_ms(1000);
 
     #[test]
     fn a_client_is_redirected_only_after_19_right_keys_and_a_change() {
