@@ -163,6 +163,10 @@ pub struct Cluster {
     pub figures: Figures,
     /// Clients wait in the event loop for room in the table of requests, and later ones must queue behind them.
     pub(crate) has_waiting_clients: bool,
+    /// Another core's thread runs this one.
+    pub(crate) is_visited: bool,
+    /// The hashes of the keys whose long commands wait for this core's own thread.
+    deferred_keys: Vec<u64>,
     outbox: Outbox,
     operations: Operations,
     holds: Holds,
@@ -265,6 +269,8 @@ impl Cluster {
             hints: Hints::new(nodes, hints_bytes, options.handoff_window_ms),
             progress: Progress::default(),
             has_waiting_clients: false,
+            is_visited: false,
+            deferred_keys: Vec::new(),
             outbox: Outbox::default(),
             figures: Figures::default(),
             operations: Operations::default(),
@@ -381,6 +387,11 @@ impl Cluster {
     /// Whether `poll_output` would give something.
     pub fn has_output(&self) -> bool {
         self.links.has_output() || !self.outbox.is_empty() || self.wakeups.has_woken()
+    }
+
+    /// Whether a visit has left commands for the next `Turn::tick`.
+    pub(crate) fn has_deferred(&self) -> bool {
+        !self.deferred_keys.is_empty()
     }
 
     /// Whether items wait for the next millisecond to go to another node.

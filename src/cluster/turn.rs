@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::conflicts::{self, reload};
 use super::coordinator::cross_core::{self, OtherCores, Unpublished};
-use super::coordinator::{self, coalesce, majority, reads};
+use super::coordinator::{self, coalesce, long_commands, majority, reads};
 use super::disk::{hint_log, sync_acks, watermark};
 use super::drain::{self, Drain};
 use super::flash::resume;
@@ -324,6 +324,12 @@ impl Turn<'_> {
         self.cluster.links.on_handshake_bytes(link, self.at);
     }
 
+    /// Begins or ends the visit of another core, for the simulator.
+    #[cfg(feature = "planted_faults")]
+    pub fn set_visited(&mut self, is_visited: bool) {
+        self.cluster.is_visited = is_visited;
+    }
+
     /// A link of ours is up.
     pub fn handle_link_up(&mut self, link: LinkId, identity: &Identity) {
         if self.cluster.links.link(link).state == LinkState::Removed {
@@ -467,6 +473,15 @@ impl Turn<'_> {
 
     /// What is to be done now and then. Cheap when it is called too often.
     pub fn tick(&mut self) {
+        // A visitor has not read this core's sockets, and must not take their links for silent.
+        if self.cluster.is_visited {
+            invalidation::collect(self, None);
+            return self.cluster.operations.end_turn();
+        }
+        if self.cluster.has_deferred() {
+            long_commands::resume(self);
+            coordinator::advance_woken(self);
+        }
         if !self.cluster.flash.is_empty() {
             resume::all(self);
         }
@@ -474,9 +489,13 @@ impl Turn<'_> {
         invalidation::collect(self, None);
         handoff::pace(self);
         self.cluster.operations.end_turn();
-        if self.at < self.cluster.ticked_at + TICK_MS {
-            return;
+        if self.at >= self.cluster.ticked_at + TICK_MS {
+            self.run_timers();
         }
+    }
+
+    /// The part of `tick` that runs once in `TICK_MS`.
+    fn run_timers(&mut self) {
         standstill::notice(self);
         outside::look(self);
         majority::note_contested(self);

@@ -44,6 +44,7 @@ use crate::observe::Observer;
 use crate::routing::{Routes, ShardId};
 use crate::runtime::core::cluster::Resolve;
 use crate::runtime::core::{CoreDeps, ToCore};
+use crate::runtime::io::event_loop::Sleepers;
 use crate::runtime::io::listener::Listener;
 use crate::runtime::mesh::Mesh;
 use crate::runtime::os::clock::Clock;
@@ -495,13 +496,15 @@ impl Starter<'_> {
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
         let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());
+        let (sleepers, idle_timeout_s) = (Sleepers::new(cpus.len()), self.options.idle_timeout_s);
         for (index, mesh) in Mesh::of_node(self.shared).into_iter().enumerate() {
             let ((inbox_sender, inbox), (gate, listeners)) = (unbounded(), bounded(1));
             inboxes.push(inbox_sender);
             gates.push(gate);
             let deps = self.deps(index as u16, mesh, inbox, restored.clone(), keeper.config());
             let (hooks, ready) = (hooks(&mut loading, listeners, &mut drained), ready_sender.clone());
-            let start = CoreStart { cpu: cpus[index], backend: self.io, idle_timeout_s: self.options.idle_timeout_s, hooks };
+            let start =
+                CoreStart { cpu: cpus[index], backend: self.io, idle_timeout_s, hooks, sleepers: Some(sleepers.clone()) };
             let started = runtime::start_core_with(deps, start, index as u16, move |result| drop(ready.send(result)));
             threads.push(started.map_err(StartError::no_thread)?);
         }

@@ -84,6 +84,8 @@ pub enum Feature {
     Units = 17,
     /// A forwarded command names a script by its SHA once the text has crossed the link.
     KnownScripts = 18,
+    /// The bytes behind the handshake travel in envelopes (`peer::multiplex`). Only the links of the event loop offer it.
+    Multiplexing = 19,
 }
 
 /// The features of every node of this release.
@@ -210,6 +212,11 @@ impl Offer {
     /// Of a node that has ordered databases, or has none.
     pub(crate) fn with_ordered(self, has_ordered: bool) -> Self {
         Self { features: self.features | u64::from(has_ordered) << Feature::Ordered as u8, ..self }
+    }
+
+    /// Of a connection that takes envelopes, or takes none.
+    pub(crate) fn with_multiplexing(self, is_on: bool) -> Self {
+        Self { features: self.features | u64::from(is_on) << Feature::Multiplexing as u8, ..self }
     }
 
     /// Refuses a link to a node that would compute other owners. Questions to a control plane name no core, and pass.

@@ -3,6 +3,7 @@
 //! ```text
 //!   handshake:  who are you?  -->  frames, in both directions:  stream (bytes to frames)  -->  frame (typed, with checked numbers)
 //!   agreement:  what can both do?
+//!   multiplex:  envelopes around those bytes, so that the connections to one node share sends
 //! ```
 //!
 //! Sans-io and without items: bytes alone. What a core does with them, with its items beside it, is in `cluster`.
@@ -12,6 +13,7 @@
 pub mod agreement;
 pub mod frame;
 pub mod handshake;
+pub(crate) mod multiplex;
 pub(crate) mod near_cache;
 pub(crate) mod refusal;
 pub(crate) mod relay;

@@ -43,7 +43,7 @@ use std::time::Duration;
 use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 
 use self::core::{Core, CoreDeps};
-use self::io::event_loop::Pump;
+use self::io::event_loop::{Pump, Sleepers};
 use self::io::fallback::Streams;
 use self::io::listener::Listener;
 use self::shared::backend::Backend;
@@ -86,6 +86,8 @@ pub(crate) struct CoreStart {
     pub backend: Backend,
     pub idle_timeout_s: u32,
     pub hooks: Hooks,
+    /// The same for all cores of a node; `None` if they do not visit each other.
+    pub sleepers: Option<Sleepers>,
 }
 
 /// Work on a core's thread that may block.
@@ -120,7 +122,7 @@ pub fn start_core(
 ) -> Result<std::thread::JoinHandle<Result<(), String>>, IoError> {
     let CoreOptions { cpu, io, idle_timeout_s, listeners } = options;
     let hooks = Hooks { before: Box::new(|_| Ok(listeners)), after: Box::new(|_| Ok(())) };
-    start_core_with(deps, CoreStart { cpu, backend: io.into(), idle_timeout_s, hooks }, index, ready)
+    start_core_with(deps, CoreStart { cpu, backend: io.into(), idle_timeout_s, hooks, sleepers: None }, index, ready)
 }
 
 /// As `start_core`. An error of `hooks.before` goes to `ready`; one of `hooks.after` is the thread's result.
@@ -151,7 +153,7 @@ pub(crate) fn start_core_with(
 
 /// The life of a core. Its I/O outlives the last hook, because other threads know the descriptors that wake it.
 async fn run_core(mut core: Core, start: CoreStart, ready: impl FnOnce(IoResult<()>)) -> Result<(), String> {
-    let CoreStart { backend, idle_timeout_s, hooks, .. } = start;
+    let CoreStart { backend, idle_timeout_s, hooks, sleepers, .. } = start;
     let listeners = (hooks.before)(&mut core);
     let finish = |core: &mut Core| core.close_log().and((hooks.after)(core));
     if backend == Backend::Streams {
@@ -161,6 +163,7 @@ async fn run_core(mut core: Core, start: CoreStart, ready: impl FnOnce(IoResult<
         return finish(&mut streams.core());
     }
     let mut pump = report(listeners.and_then(|listeners| Pump::on(backend, core, listeners, idle_timeout_s)), ready)?;
+    sleepers.into_iter().for_each(|sleepers| pump.join_sleepers(sleepers));
     finish(pump.serve().await.map_err(|error| error.to_string())?)
 }
 

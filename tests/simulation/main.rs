@@ -83,6 +83,7 @@ fn plan(seed: u64) -> (Plan, bool) {
         keys: if evicts { 400 } else { [30, 400, 30, 5000][seed as usize % 4] },
         // Slow enough that clients meet nodes that are still catching up.
         handoff_rate: if seed % 3 == 1 { 100 } else { 0 },
+        is_visited: false,
         unowned_kept_ms: [0, 3000][seed as usize / 2 % 2],
         repair_ms: 2000,
         mistake: None,
@@ -341,6 +342,12 @@ fn the_laws_hold_for_every_seed() {
 #[test]
 fn the_laws_hold_for_two_fixed_seeds() {
     hold(&[3, 4], |_| {});
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_laws_hold_while_long_commands_wait_for_their_own_thread() {
+    hold(&seeds::sample(60), |plan| (plan.typed, plan.is_visited) = (true, true));
 }
 
 /// Every law must hold for these seeds, with this change of their plans.

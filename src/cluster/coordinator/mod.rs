@@ -13,6 +13,7 @@
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
 //!   plain_gets   these steps, inlined for a plain get     majority       stops a minority from building on kept values
+//!   long_commands   leaves them to the core's own thread
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
@@ -31,6 +32,7 @@ pub(crate) mod cross_core;
 pub(super) mod false_misses;
 pub(super) mod fast_path;
 pub(super) mod forward;
+pub(super) mod long_commands;
 pub(super) mod majority;
 mod pins;
 pub(crate) mod plain_gets;
@@ -112,7 +114,9 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     if !cluster.leases.has_all(turn.at) || turn.is_missing(command.key.hash) || invalidation::may_hold(turn, command) {
         return None;
     }
-    if turn.engine.has_upstreams() && turn.engine.may_wait_for_load(command, turn.now) {
+    if (turn.engine.has_upstreams() && turn.engine.may_wait_for_load(command, turn.now))
+        || long_commands::must_wait(turn, command)
+    {
         return None;
     }
     // During a ring change, a write also goes to the next owners, and may have to wait for the former coordinator.
@@ -206,6 +210,7 @@ fn may_run_at_once(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
         }
         && !false_misses::are_away(turn, command)
         && majority::is_certain(turn)
+        && !long_commands::must_wait(turn, command)
 }
 
 /// Runs the steps of `advance` for a request that passed `may_run_at_once`, without decoding its command for each step.
@@ -590,7 +595,7 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     }
     let (hash, known_until, has_claim, is_read) = (op.hash, op.known_until, op.has_claim, op.effect.is_read());
     let has_lapsed = at >= known_until || majority::is_certain_before_votes(turn, hash);
-    if !turn.cluster.holds.is_empty() && waits_for_hold(turn, id) {
+    if long_commands::defer(turn, id) || (!turn.cluster.holds.is_empty() && waits_for_hold(turn, id)) {
         return try_at_next_tick(turn, id);
     }
     // Without this check, every request that has waited behind a lock would take a tick.

@@ -642,6 +642,11 @@ impl Links {
         self.activity_mut(link).is_relaying = is_relaying;
     }
 
+    /// Whether frames wait to be sent over a link.
+    pub(crate) fn has_frames(&self, link: LinkId) -> bool {
+        !self.activity(link).outgoing.is_empty()
+    }
+
     /// Takes the output of a link that is up.
     pub fn take_output(&mut self, link: LinkId, output: &mut Buffer) {
         if self.link(link).state.is_open() || self.is_on_trial(link) {

@@ -356,6 +356,7 @@ pub(super) fn with_access(mut lines: Lines, cores: &[AccessCounts]) -> Lines {
     for (index, counts) in cores.iter().enumerate() {
         lines.push((format!("{index}:read_directly"), counts.read.to_string()));
         lines.push((format!("{index}:borrowed"), counts.borrowed.to_string()));
+        lines.push((format!("{index}:visits"), counts.visits.to_string()));
     }
     lines
 }

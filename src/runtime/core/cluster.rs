@@ -141,6 +141,7 @@ impl Core {
     pub fn attend_nodes(&mut self) {
         // A waiting request is executed only if this process has not stalled since the last message from its sender.
         self.context.read_at();
+        self.repeat_unconfirmed();
         self.advance_jobs();
         self.exchange();
         if self.advance_jobs() {
@@ -148,7 +149,7 @@ impl Core {
         }
     }
 
-    fn exchange(&mut self) {
+    pub(super) fn exchange(&mut self) {
         let mut outputs = std::mem::take(&mut self.bridge.outputs);
         let Some(mut turn) = self.context.turn() else { return };
         for id in mset_sender::open_connections(&turn) {
@@ -223,6 +224,7 @@ impl Core {
         bridge.ended_waits.drain(..).for_each(|wait| context.end_wait(wait.sent, wait.descriptor));
         context.shard.engine.publish_writes();
         to_flush.push(id);
+        self.note_carrier(id, bytes);
         flow
     }
 
@@ -249,6 +251,7 @@ impl Core {
     /// Whether a deadline is pending, so that the core may wait for a tick but must not park.
     pub fn has_deadlines(&self) -> bool {
         self.has_unsent_replies()
+            || self.has_unconfirmed()
             || !self.bridge.collecting.is_empty()
             || !self.jobs.is_empty()
             || self.context.shard.engine.has_load_deadlines()
@@ -343,6 +346,9 @@ impl Core {
     /// Notifies the cluster when an inbound connection of a peer has closed.
     pub(super) fn forget_peer(&mut self, id: u32, connection: &mut Connection) {
         let generation = connection.generation;
+        if connection.is_peer() {
+            self.forget_carrier(id);
+        }
         if connection.peer().is_some_and(|peer| peer.is_inbound())
             && let Some(mut turn) = self.context.turn()
         {

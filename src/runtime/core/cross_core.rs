@@ -19,8 +19,8 @@ use crate::protocol::{self, Head, fast_path};
 use crate::routing::{Place, ShardId, Ticket};
 use crate::runtime::connection::redis::tracking;
 use crate::runtime::connection::{flash, upstream};
-use crate::runtime::mesh::CorePeer;
-use crate::runtime::mesh::record::{Received, Request, Writer};
+use crate::runtime::mesh::record::{Received, ReplyBytes, Request, Writer};
+use crate::runtime::mesh::{CorePeer, ENVELOPE};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -66,10 +66,10 @@ impl Core {
     /// Handles the messages of other cores: executes their commands, delivers their replies, and adopts their connections. The
     /// capacity of the queues bounds the work. Returns whether there was any.
     pub fn pull(&mut self) -> bool {
-        self.pull_queues() | self.attend_sequencer()
+        self.pull_own_envelopes() | self.pull_queues() | self.attend_sequencer()
     }
 
-    fn pull_queues(&mut self) -> bool {
+    pub(super) fn pull_queues(&mut self) -> bool {
         let senders = self.context.mesh.senders();
         if senders.is_empty() && self.parked.is_empty() {
             return false;
@@ -98,7 +98,12 @@ impl Core {
             if let Received::Reply(mut record) = received {
                 let is_unsynced = record.is_unsynced();
                 let (ticket, bytes) = record.take();
-                if is_unsynced { self.place_unsynced(core, ticket, bytes) } else { self.place(ticket, bytes) }
+                match bytes {
+                    ReplyBytes::Inline(envelope) if ticket == ENVELOPE => self.receive_envelopes(envelope),
+                    ReplyBytes::Carried(envelope) if ticket == ENVELOPE => self.receive_envelopes(&envelope.bytes),
+                    _ if is_unsynced => self.place_unsynced(core, ticket, bytes),
+                    _ => self.place(ticket, bytes),
+                }
             }
             any = true;
         }

@@ -12,6 +12,8 @@
 //! |---|---|
 //! | `cross_core`, `parked` | execute the requests of other cores, and set aside those that must wait |
 //! | `cluster` | connects the `cluster` state machine to the links |
+//! | `multiplex` | lets the output to one node share a send |
+//! | `visits` | does the work of a sleeping core of a ring on another core's thread |
 //! | `txn` | drives its clients' transactions and commands on several keys in a ring |
 //! | `disk` | runs the I/O of the log and of snapshots |
 //! | `flash` | runs the I/O of the flash tier, and answers the reads that have waited for it |
@@ -31,6 +33,7 @@ pub(crate) mod disk;
 pub(crate) mod embedded;
 mod flash;
 mod late_replies;
+mod multiplex;
 pub(super) mod ordered;
 mod parked;
 pub(crate) mod stats;
@@ -38,6 +41,7 @@ pub(crate) mod txn;
 pub(super) mod upstream_loads;
 pub(crate) mod upstream_writes;
 mod users;
+mod visits;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -52,6 +56,7 @@ use self::disk::reply_gate::Holding;
 use self::embedded::Lane;
 use self::flash::FlashIo;
 use self::late_replies::Unsent;
+use self::multiplex::Carriers;
 use self::parked::Parked;
 use self::stats::Publisher;
 use self::txn::Jobs;
@@ -163,6 +168,9 @@ pub struct Core {
     /// `None` without a flash tier.
     pub(super) flash: Option<Box<FlashIo>>,
     jobs: Jobs,
+    carriers: Carriers,
+    /// Another core has taken a turn for this one since its own last turn.
+    was_visited: bool,
     unsent: Unsent,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
@@ -261,6 +269,8 @@ impl Core {
             loading,
             flash,
             jobs: Jobs::default(),
+            carriers: Carriers::default(),
+            was_visited: false,
             unsent: Unsent::default(),
             publisher,
             bridge: Bridge::new(deps.resolver),
@@ -389,6 +399,7 @@ impl Core {
                     if connection.take_stranger() {
                         self.learn_addresses();
                     }
+                    self.note_carrier(id, bytes);
                 }
                 self.lend_if_asked();
                 flow

@@ -79,6 +79,8 @@ pub(crate) struct Outbox {
 pub(crate) struct AccessCounts {
     pub read: u64,
     pub borrowed: u64,
+    /// Turns that this core has taken for sleeping cores of a ring.
+    pub visits: u64,
 }
 
 struct Read {

@@ -21,7 +21,7 @@ mod blocking;
 pub(crate) mod catch_up;
 mod engine_locks;
 mod lead;
-mod offer;
+pub(super) mod offer;
 pub(super) mod ordered;
 pub mod queue;
 pub mod record;
@@ -75,6 +75,12 @@ pub struct Mesh {
     senders: CoreSet,
     /// Peers whose queues were written or read since the last `publish`.
     touched: CoreSet,
+    /// Peers that were given requests or envelopes since the last `take_called`.
+    called: CoreSet,
+    /// This core's connections to other nodes offer `Feature::Multiplexing`.
+    pub(super) multiplexes: bool,
+    /// Piggybacked envelopes for this core's own connections, one behind the other.
+    pub(super) own_envelopes: Vec<u8>,
 }
 
 /// The four ends that join this core to one other.
@@ -127,6 +133,9 @@ impl Mesh {
                 announced: announced.clone(),
                 senders: CoreSet::default(),
                 touched: CoreSet::default(),
+                called: CoreSet::default(),
+                multiplexes: false,
+                own_envelopes: Vec::new(),
             })
             .collect()
     }
@@ -174,6 +183,7 @@ impl Mesh {
         command: &Command<'_>,
         framing: &Framing<'_>,
     ) -> bool {
+        self.called.insert(core.0.into());
         match self.peer_mut(core) {
             Some(peer) => peer.requests_out.request(ticket, repeated_since, command, framing),
             None => false,
@@ -189,7 +199,34 @@ impl Mesh {
         request: &fast_path::Request<'_>,
         key: &Key<'_>,
     ) -> bool {
+        self.called.insert(core.0.into());
         self.peer_mut(core).is_some_and(|peer| peer.requests_out.request_plain(ticket, request, key))
+    }
+
+    /// Sends a piggybacked envelope to the core that another node has named. It is dropped if that queue is full: its sender repeats it.
+    pub(super) fn pass_envelope(&mut self, core: ShardId, envelope: &mut Buffer) {
+        if core == self.id {
+            self.own_envelopes.extend_from_slice(&envelope.bytes);
+        } else if usize::from(core.0) < self.peers.len() {
+            self.called.insert(core.0.into());
+            self.reply(core, ENVELOPE, envelope);
+        }
+    }
+
+    /// The cores that were given requests or envelopes since the last call.
+    pub(super) fn take_called(&mut self) -> CoreSet {
+        std::mem::take(&mut self.called)
+    }
+
+    /// Publishes the records for one core, and does not wake it. Returns whether there were any.
+    #[inline]
+    pub(super) fn publish_to(&mut self, core: ShardId) -> bool {
+        let Some(peer) = &mut self.peers[usize::from(core.0)] else { return false };
+        let has_records = peer.requests_out.publish() | peer.replies_out.publish();
+        if has_records {
+            self.announced[usize::from(core.0)].add(self.id.0.into());
+        }
+        has_records
     }
 
     /// Sends the bytes of a reply to the core whose client waits for it. False when that queue is full.
@@ -230,8 +267,7 @@ impl Mesh {
             }
             peer.requests_in.release();
             peer.replies_in.release();
-            if peer.requests_out.publish() | peer.replies_out.publish() {
-                self.announced[core].add(self.id.0.into());
+            if self.publish_to(ShardId(core as u16)) {
                 told.insert(core);
             }
         }
@@ -308,7 +344,9 @@ impl Mesh {
     pub fn has_inbound(&self) -> bool {
         let is_ready =
             |peer: &CorePeer| !peer.replies_in.is_empty() || (!peer.requests_in.is_empty() && peer.replies_out.finds_room());
-        self.has_announced() || self.senders.members().any(|core| self.peers[core].as_ref().is_some_and(is_ready))
+        self.has_announced()
+            || !self.own_envelopes.is_empty()
+            || self.senders.members().any(|core| self.peers[core].as_ref().is_some_and(is_ready))
     }
 
     /// Whether records have come since the last look at the `senders`.
@@ -322,6 +360,9 @@ impl Mesh {
         &self.shared.cores[self.id.0 as usize]
     }
 }
+
+/// The ticket of a piggybacked envelope in a queue of replies, where no waiting request holds it up.
+pub(super) const ENVELOPE: Ticket = Ticket { connection: u32::MAX - 1, ..Ticket::NOBODY };
 
 /// Capacity of each queue of a node with so many cores, in bytes: the largest power of two with which those of a core keep to their part.
 fn queue_bytes(cores: usize) -> usize {

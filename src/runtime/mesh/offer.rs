@@ -6,7 +6,7 @@
 //! ```
 //!
 //! An attempt to borrow never waits: the borrower sends a message instead, or asks for the engine (`engine_locks`). The owner waits only if
-//! it comes back during a loan, which lasts for one request.
+//! it comes back during a loan, which lasts for one request, or for one visit of a ring's core.
 //!
 //! Lives here: these states. Not here: what is offered, and when (`access`).
 //! Unsafe lives here: a borrower reaches the value through a pointer; the state keeps it apart from the owner and from other borrowers.
@@ -25,7 +25,7 @@ use loom::thread;
 use crate::sync::{AtomicU32, Ordering, lock};
 
 /// The place where one thread offers a `T`.
-pub(super) struct Offer<T: Send> {
+pub(in crate::runtime) struct Offer<T: Send> {
     state: AtomicU32,
     /// Valid unless the state is `KEPT`.
     value: AtomicPtr<T>,

@@ -23,15 +23,17 @@ pub(crate) enum OrderFault {
     NoGlobalLock,
     /// Half of all attempts to borrow an engine fail, as on busy CPUs. No reply may change by that.
     FailingBorrows,
+    /// Half of all piggybacked envelopes are lost, as with a connection that breaks. No reply may change by that either.
+    LostEnvelopes,
 }
 
 impl OrderFault {
     /// Whether this fault is injected. Always false in a build without `planted_faults`.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
-        static SWITCHES: LazyLock<[bool; 5]> = LazyLock::new(|| {
+        static SWITCHES: LazyLock<[bool; 6]> = LazyLock::new(|| {
             let folder = std::env::var_os("PBCACHE_DISK_SWITCHES");
-            ["unordered", "blind_watch", "no_epochs", "no_global_lock", "failing_borrows"]
+            ["unordered", "blind_watch", "no_epochs", "no_global_lock", "failing_borrows", "lost_envelopes"]
                 .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
         });
         cfg!(feature = "planted_faults") && SWITCHES[self as usize]

@@ -44,6 +44,7 @@ pub fn plan_of(cores: Vec<u16>, redundancy: usize, mistake: Option<Mistake>) -> 
         keys: 1,
         spare: 0,
         handoff_rate: 0,
+        is_visited: false,
         unowned_kept_ms: 0,
         repair_ms: 0,
         mistake,

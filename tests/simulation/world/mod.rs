@@ -352,9 +352,11 @@ impl World {
             if !is_busy && ticks >= TICKS_BEFORE_SLEEP && self.now < ticked_at + IDLE_TICK_MS {
                 continue;
             }
-            let expires_without_trace = self.plan.expires_without_trace;
+            let Plan { expires_without_trace, is_visited, .. } = self.plan;
             self.with_turn(node, core, |turn| {
+                turn.set_visited(false);
                 turn.tick();
+                turn.set_visited(is_visited);
                 if expires_without_trace {
                     turn.engine.settle(Version::MAX, Version::MAX);
                 }

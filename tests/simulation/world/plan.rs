@@ -24,6 +24,8 @@ pub struct Plan {
     pub handoff_rate: u32,
     /// How long what a change has taken from a node stays there.
     pub unowned_kept_ms: u64,
+    /// Other cores handle all events but the ticks.
+    pub is_visited: bool,
     /// How often owners compare what they have.
     pub repair_ms: u64,
     pub mistake: Option<Mistake>,

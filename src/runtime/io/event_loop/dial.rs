@@ -25,6 +25,10 @@ impl Pump {
             return;
         }
         self.core.attend_nodes();
+        self.core.share_sends();
+        if self.visit_sleepers() && self.core.pull() {
+            self.core.attend_nodes();
+        }
         for id in std::mem::take(&mut self.core.bridge.hang_up) {
             self.close_now(id, CloseReason::Error);
         }

@@ -13,8 +13,9 @@ use std::time::Duration;
 use io_uring::{opcode, types};
 
 use super::Pump;
-use super::driver::Delay;
+use super::driver::{Delay, Driver};
 use crate::runtime::connection::Connection;
+use crate::runtime::core::Core;
 use crate::runtime::os::doorbell;
 use crate::runtime::os::uring::{Mark, Op};
 
@@ -58,7 +59,7 @@ impl Pump {
                 self.enter(1, Some(WAIT_DRAINING))?;
             } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
                 self.arm_tick();
-                self.sleep(None)?;
+                self.sleep_until_tick()?;
             } else if self.transfers.is_ticking {
                 self.sleep(None)?;
             } else {
@@ -78,7 +79,7 @@ impl Pump {
 
     /// Enters the kernel like `enter`, and waits for a completion. Other cores need not ask this one about its input meanwhile.
     #[inline]
-    fn sleep(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+    pub(super) fn sleep(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.core.offering(|| self.wait_signal.during(|| self.driver.enter(1, timeout)))
     }
 
@@ -142,11 +143,16 @@ impl Pump {
 
     /// Publishes this core's shard and queues, and queues the wake-ups.
     pub(super) fn wake_others(&mut self) {
-        self.core.publish_shard();
-        let driver = &mut self.driver;
-        self.core.context.mesh.publish(|state| driver.wake(state));
-        if self.core.context.shard.engine.take_wakeup() || self.core.context.arena.wanted_bytes() > 0 {
-            self.core.context.mesh.nudge(|state| driver.wake(state));
-        }
+        publish_and_wake(&mut self.core, &mut self.driver);
+    }
+}
+
+/// Implements `Pump::wake_others`, also for a visited core.
+#[inline]
+pub(super) fn publish_and_wake(core: &mut Core, driver: &mut Driver) {
+    core.publish_shard();
+    core.context.mesh.publish(|state| driver.wake(state));
+    if core.context.shard.engine.take_wakeup() || core.context.arena.wanted_bytes() > 0 {
+        core.context.mesh.nudge(|state| driver.wake(state));
     }
 }

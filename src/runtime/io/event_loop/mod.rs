@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The submodules follow the life of a socket. `accept` and `dial` open it, `receive` and `burst` read it, `send` writes it,
-//! `blocked` retries it, `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `scheduling` sets the
+//! `blocked` retries it, `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `visits` works for the cores that wait, `scheduling` sets the
 //! thread's policy, and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only
 //! `driver`, and the doorbell in `idle`, differ between io_uring and epoll.
 //!
@@ -30,6 +30,7 @@ mod receive;
 mod scheduling;
 mod send;
 mod tls;
+mod visits;
 
 use std::collections::VecDeque;
 use std::io;
@@ -44,6 +45,7 @@ use self::disk::Transfers;
 use self::drain::Drain;
 use self::driver::Driver;
 use self::scheduling::Scheduling;
+pub(crate) use self::visits::Sleepers;
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::routing::ShardId;
@@ -193,6 +195,8 @@ pub struct Pump {
     transfers: Transfers,
     steering: Steering,
     scheduling: Scheduling,
+    /// `None` if the cores of this node do not visit each other.
+    sleepers: Option<Sleepers>,
 }
 
 impl Pump {
@@ -254,6 +258,7 @@ impl Pump {
             swept_s: 0,
             transfers: Transfers::default(),
             steering: Steering::default(),
+            sleepers: None,
         };
         (0..pump.listeners.len()).for_each(|index| pump.arm_accept(index));
         pump.arm_doorbell();
@@ -323,7 +328,7 @@ impl Pump {
         self.flush_connections();
         let more_pieces = self.attend_long_answers();
         // A core whose engine others borrow keeps its tick, for the engine's upkeep and its figures.
-        if self.core.has_changed() {
+        if self.core.take_visited() || self.core.has_changed() {
             self.idle_ticks = 0;
         }
         let more_upkeep = self.core.upkeep();

@@ -9,7 +9,9 @@
 //! of its own; the connection is blocked while no memory is free.
 //!
 //! Lives here: the state of these connections, and the random nonces of their handshakes. Not here: frames (`crate::peer`), their
-//! meaning (`cluster`), sockets (`io::event_loop`).
+//! meaning (`cluster`), their envelopes (`multiplex`), sockets (`io::event_loop`).
+
+mod multiplex;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +21,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crossbeam_channel::Sender;
 use socket2::{Domain, Protocol, Socket, Type};
 
+use self::multiplex::Multiplexing;
+pub(in crate::runtime) use self::multiplex::Route;
 use super::Flow;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
@@ -127,7 +131,7 @@ impl PeerSetup {
         let kept = context.shard.cluster.as_ref().and_then(|cluster| cluster.kept());
         let has_pins = context.shard.cluster.as_ref().is_some_and(|cluster| cluster.view.has_pins());
         let has_ordered = context.mesh.shared.services.ordered.get().is_some();
-        let offer = offer.with_numbers(context.protocol.numbers);
+        let offer = offer.with_numbers(context.protocol.numbers).with_multiplexing(context.mesh.multiplexes);
         Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()).with_pins(has_pins).with_ordered(has_ordered))
     }
 
@@ -149,6 +153,8 @@ pub struct Peer {
     pub(in crate::runtime) relay: Relay,
     /// The other side was told that this node is shutting down. It closes the connection when it has its responses.
     is_ending: bool,
+    /// `None` without `Feature::Multiplexing`.
+    multiplexing: Option<Box<Multiplexing>>,
 }
 
 enum Side {
@@ -183,18 +189,16 @@ impl Peer {
         let local = setup.local(context, context.shard.id.0, is_known)?;
         let tls = context.mesh.shared.services.tls.between_nodes();
         let (upgrade, stream) = Upgrade::called(local, setup.offer(context), tls);
-        Ok(Self { side: Side::Called { is_known }, stream, upgrade: Some(upgrade), relay: Relay::default(), is_ending: false })
+        Ok(Self::new(Side::Called { is_known }, stream, Some(upgrade)))
     }
 
     /// Creates the state of a link that is being dialled.
     pub fn connecting(link: LinkId, setup: &PeerSetup) -> Self {
-        Self {
-            side: Side::Calling(link),
-            stream: Stream::silent(setup.value_bytes_max),
-            upgrade: None,
-            relay: Relay::default(),
-            is_ending: false,
-        }
+        Self::new(Side::Calling(link), Stream::silent(setup.value_bytes_max), None)
+    }
+
+    fn new(side: Side, stream: Stream, upgrade: Option<Box<Upgrade>>) -> Self {
+        Self { side, stream, upgrade, relay: Relay::default(), is_ending: false, multiplexing: None }
     }
 
     /// Starts the handshake, once the socket is connected.
@@ -271,6 +275,7 @@ impl Peer {
     /// Whether everything was flushed.
     pub fn is_drained(&self) -> bool {
         self.stream.output.total_bytes() == 0
+            && self.multiplexing.as_ref().is_none_or(|multiplexing| multiplexing.multiplexer.outgoing.bytes.is_empty())
     }
 
     /// Whether the other side will close this connection, because it was told that this node is shutting down.
@@ -280,7 +285,7 @@ impl Peer {
 
     /// Whether a handshake or a frame is only partly received.
     pub fn is_midway(&self) -> bool {
-        self.stream.is_midway()
+        self.stream.is_midway() || self.multiplexing.as_ref().is_some_and(|multiplexing| multiplexing.multiplexer.is_midway())
     }
 
     /// Handles received bytes. The resulting output waits for `flush`.
@@ -331,21 +336,40 @@ impl Peer {
                 self.stream.keep(fresh);
                 Ok(false)
             }
-            Side::Inbound { .. } | Side::Outbound(_) => loop {
-                let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
-                // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
-                let (engine, now) = (&mut context.shard.engine, context.now);
-                let is_hopeless = |Awaited { bytes, may_drop, .. }| {
-                    (may_drop || engine.has_precious())
-                        && engine
-                            .make_body_room(bytes, now)
-                            .is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
+            Side::Inbound { .. } | Side::Outbound(_) => {
+                let result = match self.multiplexing.take() {
+                    Some(mut multiplexing) => {
+                        let result = self.unpack(&mut multiplexing.multiplexer, at, fresh, context, clients);
+                        self.multiplexing = Some(multiplexing);
+                        result
+                    }
+                    None => self.feed(at, fresh, context, clients),
                 };
-                if !(is_blocked && self.stream.end_wait(is_hopeless)) {
-                    return Ok(is_blocked);
-                }
-            },
+                result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0))
+            }
             Side::Called { .. } | Side::Calling(_) | Side::Ended => Ok(false),
+        }
+    }
+
+    /// Handles the frames in the stream's next bytes. Returns whether the stream is blocked.
+    fn feed(
+        &mut self,
+        at: (u32, u32),
+        mut fresh: &[u8],
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Result<bool, FrameError> {
+        loop {
+            let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
+            // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
+            let (engine, now) = (&mut context.shard.engine, context.now);
+            let is_hopeless = |Awaited { bytes, may_drop, .. }| {
+                (may_drop || engine.has_precious())
+                    && engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
+            };
+            if !(is_blocked && self.stream.end_wait(is_hopeless)) {
+                return Ok(is_blocked);
+            }
         }
     }
 
@@ -356,6 +380,7 @@ impl Peer {
         if !context.mesh.shared.clock.is_behind(Timestamp { unix_ms: identity.unix_ms }) {
             identity.unix_ms = identity.unix_ms.min(context.now.unix_ms);
         }
+        self.begin_multiplexing(&identity, &setup.identity);
         if let Side::Calling(link) = self.side {
             self.check_callee(link, &identity, context)?;
             self.side = Side::Outbound(link);
@@ -388,20 +413,19 @@ impl Peer {
         fresh: &[u8],
         context: &mut Context,
         clients: &mut ReplySink<'_>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, FrameError> {
         let Self { side, stream, relay, .. } = self;
         let Context { shard, arena, now, at, mesh, members, facts, .. } = context;
         let core = shard.id;
         let agreement = stream.agreement().filter(|_| matches!(side, Side::Inbound { node: None, .. })).cloned();
         let Some(mut turn) = shard.turn(*now, *at) else {
             // A standalone node may be asked to admit others. Their requests to its cores wait for that, some milliseconds.
-            let result = stream.frames(fresh, (arena, Horizon::at(*now)), &mut |frame, output| match side {
+            return stream.frames(fresh, (arena, Horizon::at(*now)), &mut |frame, output| match side {
                 Side::Inbound { identity, .. } if frame.head.kind == Kind::Members => {
                     ask_members(frame, (core, connection), identity, (members.as_ref(), facts.as_ref()), output).map(|()| true)
                 }
                 _ => Ok(false),
             });
-            return result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0));
         };
         let result = stream.frames(fresh, (arena, turn.horizon()), &mut |frame, output| {
             // Read the clock per frame: the process may have stalled since the last one, and senders may have given up.
@@ -440,7 +464,7 @@ impl Peer {
             }
         });
         *at = turn.at;
-        result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0))
+        result
     }
 
     /// Checks that the node that answered is the one that was dialled.
@@ -512,6 +536,14 @@ impl Peer {
 
     /// Moves the pending output to `output`.
     pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
+        let envelope = self.multiplexer().map(|multiplexer| multiplexer.begin(output));
+        self.take_frames(context, output);
+        if let Some((multiplexer, envelope)) = self.multiplexer().zip(envelope) {
+            multiplexer.end(envelope, output, context.at);
+        }
+    }
+
+    fn take_frames(&mut self, context: &mut Context, output: &mut Buffer) {
         self.stream.flush(output);
         match (&self.side, context.turn()) {
             (Side::Outbound(link), Some(mut turn)) => turn.take_frames(*link, output),
