@@ -17,7 +17,7 @@
 //! segments, and a process of 7 MiB. Of memcached's 48 + 8 + 3 (header, CAS, ends) and what its size classes leave empty, 64 to 169
 //! B.
 //!
-//! Eviction adds three rules to S3-FIFO: the small queue's length follows from the keys that return (`eviction::queue_size`); an item that expired
+//! Eviction adds three rules to S3-FIFO: the queues' lengths follow from the keys that return (`eviction::queue_size`); an item that expired
 //! while in use starts in main when it is stored again; and a large item needs more uses to stay (`eviction`).
 //!
 //! Figures, beside memcached's: `docs/performance.md`.
@@ -91,7 +91,7 @@ pub use self::disk::{DISK_FAILED, DISK_SLOW};
 use self::eviction::crawler::Crawl;
 use self::eviction::maintenance::Sweep;
 use self::eviction::queue_size::QueueSize;
-pub(crate) use self::eviction::volatile::Victims;
+pub(crate) use self::eviction::volatile::{Order, Victims};
 use self::notify::Listeners;
 pub use self::notify::{Invalidated, Wanted};
 pub(crate) use self::replication::Contested;
@@ -171,8 +171,8 @@ pub struct Engine {
     /// The moment of the latest call.
     now: Timestamp,
     drain: Option<Drain>,
-    /// Uses that an item must have had beyond the usual to stay, while a store waits for room.
-    uses_more: u32,
+    /// Segments that the waiting store has drained.
+    drains_count: u32,
     queue_size: QueueSize,
     /// `None` unless a ring wants the list.
     examined: Option<eviction::examined::Examined>,
@@ -185,8 +185,8 @@ pub struct Engine {
     may_refuse: bool,
     /// `--collection_memory`.
     collection_percent: Option<u8>,
-    /// While only items with an expiry are evicted: the extent that is looked at next.
-    hand: Option<usize>,
+    /// `None` unless only items with an expiry are evicted.
+    hand: Option<eviction::volatile::Hand>,
     /// Since when refusable writes wait for dead memory of other cores.
     waiting_since: Timestamp,
     /// Within `Engine::overdraw`: by how many bytes the limit may be exceeded so far.
@@ -368,7 +368,7 @@ impl Engine {
             clock_offset_ms: 0,
             now: Timestamp::default(),
             drain: None,
-            uses_more: 0,
+            drains_count: 0,
             queue_size: QueueSize::default(),
             sweep: Sweep::default(),
             crawl: Crawl::default(),

@@ -117,7 +117,7 @@ fn views_that_differ_by_a_rounding_are_caught() {
 #[test]
 #[ignore = "slow"]
 fn requests_that_overtake_each_other_are_caught() {
-    law_sees("connection-order", 12, Mistake::OrderIgnored);
+    law_sees("connection-order", 65, Mistake::OrderIgnored);
 }
 
 #[test]

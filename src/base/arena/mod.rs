@@ -65,6 +65,9 @@ pub struct Arena {
     /// The usual size of the flash tier's buffers, over all cores; 0 without a tier.
     flash_bytes: AtomicUsize,
     lap_fronts: Padded<[AtomicU64; 2]>,
+    queue_clock: Padded<AtomicU64>,
+    /// By core, the rank of its next victim under a volatile policy.
+    victim_ranks: Box<[AtomicU64]>,
     answers_bytes: AtomicUsize,
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
@@ -114,6 +117,8 @@ impl Arena {
             kept_bytes: Padded::default(),
             flash_bytes: AtomicUsize::new(0),
             lap_fronts: Padded::default(),
+            queue_clock: Padded::default(),
+            victim_ranks: (0..cores).map(|_| AtomicU64::new(u64::MAX)).collect(),
             answers_bytes: AtomicUsize::new(0),
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
@@ -494,6 +499,26 @@ impl Arena {
     /// A core has come so far. Returns the front before.
     pub(crate) fn advance_lap_front(&self, queue: usize, position: u64) -> u64 {
         self.lap_fronts[queue].fetch_max(position, Ordering::Relaxed)
+    }
+
+    /// The time by which eviction compares cores: the bytes that have come to the end of a queue, on all cores.
+    pub(crate) fn queue_clock(&self) -> u64 {
+        self.queue_clock.load(Ordering::Relaxed)
+    }
+
+    /// Counts an extent that comes to the end of a queue, and returns the new time.
+    pub(crate) fn advance_queue_clock(&self, bytes: usize) -> u64 {
+        self.queue_clock.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64
+    }
+
+    /// Publishes the rank of a core's next victim: see `engine::eviction::volatile`.
+    pub(crate) fn note_victim_rank(&self, core: u16, rank: u64) {
+        self.victim_ranks.get(usize::from(core)).inspect(|noted| noted.store(rank, Ordering::Relaxed));
+    }
+
+    /// The lowest of those ranks. O(cores).
+    pub(crate) fn lowest_victim_rank(&self) -> u64 {
+        self.victim_ranks.iter().map(|rank| rank.load(Ordering::Relaxed)).min().unwrap_or(u64::MAX)
     }
 
     /// Asks the cores that hold more than their share to give back `bytes`. A core that starves calls this, answers `Busy`, and

@@ -3,7 +3,7 @@
 //! ```text
 //!   the first owner's eviction spares a used item  --VERSIONS, used-->  the other owners count the uses
 //!                     the item, with its uses      <-----DIFFER------   those that they lack
-//!                     the same, if it is in use    <-VERSIONS, used--   another owner has evicted it after a use
+//!                     the same, if it is in use    <-VERSIONS, used--   another owner has evicted it after a use, or a long stay
 //! ```
 //!
 //! Only the first owner serves reads, so to the others every item looks unread. A report costs some 40 bytes for each item and lap of

@@ -47,6 +47,7 @@ impl Engine {
         let hash = self.begin_plain(key, now)?;
         self.show_key(key.bytes);
         let Some((place, slot)) = self.index.first_match(hash) else {
+            self.queue_size.note_miss(&mut self.index, hash);
             return if self.has_upstream(key.bytes) { Err(NotPlain) } else { Ok(None) };
         };
         let (location, now) = (slot.location(), now.seconds());

@@ -188,6 +188,7 @@ impl Engine {
             record.key() == key.bytes
         });
         let Some(place) = found else {
+            self.queue_size.note_miss(&mut self.index, hash);
             return self.get_absent(key, get, now);
         };
         let slot = self.index.slot(place);

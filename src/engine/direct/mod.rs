@@ -38,6 +38,7 @@ use exposed::{Rules, StripeSet};
 pub(crate) use loans::LoanStart;
 pub use mistakes::DirectMistake;
 pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, guess_value_bytes, prefetch_line};
+use uses::Read;
 
 /// The writer's state of a shard that other cores read.
 pub(super) struct Direct {
@@ -177,20 +178,26 @@ impl Engine {
 
     #[inline(never)]
     fn count_all_uses(&mut self, now: Timestamp) {
-        let Self { direct: Some(direct), index, log, .. } = self else { return };
-        let mut hashes = direct.exposed.uses.drain();
+        let Self { direct: Some(direct), index, log, queue_size, .. } = self else { return };
+        let mut reads = direct.exposed.uses.drain();
         loop {
-            let batch: ArrayVec<u64, BATCH_COMMANDS_MAX> = hashes.by_ref().take(BATCH_COMMANDS_MAX).collect();
+            let batch: ArrayVec<Read, BATCH_COMMANDS_MAX> = reads.by_ref().take(BATCH_COMMANDS_MAX).collect();
             if batch.len() > 1 {
-                batch.iter().for_each(|&hash| index.prefetch(&index.start_probe(hash)));
-                batch.iter().filter_map(|&hash| index.first_match(hash)).for_each(|(_, slot)| log.prefetch(slot.location()));
+                batch.iter().for_each(|read| index.prefetch(&index.start_probe(read.hash())));
+                batch
+                    .iter()
+                    .filter_map(|read| index.first_match(read.hash()))
+                    .for_each(|(_, slot)| log.prefetch(slot.location()));
             }
-            for &hash in &batch {
-                let Some((place, slot)) = index.first_match(hash).filter(|_| !DirectMistake::UsesLost.is_planted()) else {
-                    continue;
-                };
-                index.touch(place, true);
-                log.note_use(slot.location(), now.seconds());
+            for &read in batch.iter().filter(|_| !DirectMistake::UsesLost.is_planted()) {
+                match read {
+                    Read::Missed(hash) => queue_size.note_miss(index, hash),
+                    Read::Found(hash) => {
+                        let Some((place, slot)) = index.first_match(hash) else { continue };
+                        index.touch(place, true);
+                        log.note_use(slot.location(), now.seconds());
+                    }
+                }
             }
             if !batch.is_full() {
                 break;

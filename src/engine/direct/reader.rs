@@ -15,11 +15,12 @@
 use super::DirectMistake;
 use super::exposed::Exposed;
 use super::seqlock::Sequence;
+use super::uses::Read;
 use crate::arena::{self, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES};
 use crate::call::Kind;
 use crate::command::{Item, Value};
 use crate::engine::direct::Misses;
-use crate::engine::store::index::Slot;
+use crate::engine::store::index::{Ghost, Slot};
 use crate::engine::store::item::{self, EXTENT_ID_BYTES, PlainRecord, Record, UNIT_BYTES};
 use crate::engine::store::segment::{self, Location};
 use crate::key::Key;
@@ -104,7 +105,7 @@ impl Reader {
         }
         let (attempt, now) = (&lookup.attempt, standpoint.now.seconds());
         let Some(slot) = lookup.slot else {
-            return (attempt.is_sure_of_miss(shard) && attempt.is_valid(shard)).then_some(None);
+            return attempt.confirm_miss(shard).map(|()| None);
         };
         let source = Source::at(shard, slot.location())?;
         // SAFETY: a source has the bytes of a front.
@@ -126,7 +127,7 @@ impl Reader {
             remaining_s: expiry.remaining(now),
             ..Item::with_cas(cas)
         };
-        (is_noted || shard.uses.push(attempt.hash)).then_some(Some(item))
+        (is_noted || shard.uses.push(Read::Found(attempt.hash))).then_some(Some(item))
     }
 }
 
@@ -184,14 +185,20 @@ impl Attempt {
         Some(Lookup { attempt: self, slot: shard.index.first_match(self.hash, self.lines_count)? })
     }
 
-    /// Whether the key is not worth a request to another node or an upstream, if it is absent here.
+    /// Validates a miss, and reports it if the key was evicted. `None` also if the key is worth a request to another node or an upstream.
     #[inline(always)]
-    fn is_sure_of_miss(&self, shard: &Exposed) -> bool {
-        match shard.misses() {
+    fn confirm_miss(&self, shard: &Exposed) -> Option<()> {
+        let ghost = shard.index.ghost(self.hash, self.lines_count)?;
+        let is_sure = match shard.misses() {
             Misses::Known => true,
-            Misses::KnownWithoutGhost => shard.index.has_evicted(self.hash, self.lines_count) == Some(false),
+            Misses::KnownWithoutGhost => ghost.is_none_or(|ghost| ghost == Ghost::Expired),
             Misses::Unknown => false,
+        };
+        let is_miss = is_sure && self.is_valid(shard);
+        if is_miss && matches!(ghost, Some(Ghost::Evicted(_))) {
+            shard.uses.push(Read::Missed(self.hash));
         }
+        is_miss.then_some(())
     }
 
     #[inline(always)]

@@ -14,6 +14,27 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crate::sync::Padded;
 
+/// A read of the key with this hash of the index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Read {
+    Found(u64),
+    /// The key was evicted.
+    Missed(u64),
+}
+
+impl Read {
+    #[inline]
+    pub fn hash(self) -> u64 {
+        let (Self::Found(hash) | Self::Missed(hash)) = self;
+        hash
+    }
+
+    #[inline]
+    fn to_bits(self) -> u64 {
+        self.hash() & !MISSED_BIT | if matches!(self, Self::Missed(_)) { MISSED_BIT } else { 0 }
+    }
+}
+
 /// Hashes from any number of readers for one writer. They order no other memory.
 pub(super) struct Uses {
     ends: Padded<Ends>,
@@ -38,13 +59,13 @@ impl Uses {
 
     /// False if the buffer is full.
     #[inline]
-    pub fn push(&self, hash: u64) -> bool {
+    pub fn push(&self, read: Read) -> bool {
         let Ends { head, tail } = &*self.ends;
         // Every core may pass this test at the same moment.
         if tail.load(Relaxed).saturating_sub(head.load(Relaxed)) >= CAPACITY - crate::limits::CORES_MAX {
             return false;
         }
-        self.hashes[tail.fetch_add(1, Relaxed) % CAPACITY].store(hash, Relaxed);
+        self.hashes[tail.fetch_add(1, Relaxed) % CAPACITY].store(read.to_bits(), Relaxed);
         true
     }
 
@@ -53,16 +74,16 @@ impl Uses {
         self.ends.head.load(Relaxed) == self.ends.tail.load(Relaxed)
     }
 
-    /// Whether at least `count` hashes wait, or this one does.
+    /// Whether at least `count` hashes wait, or a use of this one does.
     #[inline]
     pub fn has_count_or(&self, count: usize, hash: u64) -> bool {
         let Ends { head, tail } = &*self.ends;
         let mut places = head.load(Relaxed)..tail.load(Relaxed);
-        places.len() >= count || places.any(|place| self.hashes[place % CAPACITY].load(Relaxed) == hash)
+        places.len() >= count || places.any(|place| self.hashes[place % CAPACITY].load(Relaxed) == Read::Found(hash).to_bits())
     }
 
     /// Takes the hashes that are there now. For the writer alone.
-    pub fn drain(&self) -> impl Iterator<Item = u64> {
+    pub fn drain(&self) -> impl Iterator<Item = Read> {
         let Ends { head, tail } = &*self.ends;
         let places = head.load(Relaxed)..tail.load(Relaxed);
         head.store(places.end, Relaxed);
@@ -71,9 +92,14 @@ impl Uses {
             self.hashes[place % CAPACITY].store(0, Relaxed);
             hash
         };
-        places.map(take).filter(|hash| *hash != 0)
+        places
+            .map(take)
+            .filter(|bits| *bits != 0)
+            .map(|bits| if bits & MISSED_BIT == 0 { Read::Found(bits) } else { Read::Missed(bits) })
     }
 }
 
+/// A bit of the hash that the index uses neither for lines, nor for tags, nor for ghosts.
+const MISSED_BIT: u64 = 1 << 47;
 /// 16 KiB a core: the reads of several long turns.
 const CAPACITY: usize = if cfg!(miri) { crate::limits::CORES_MAX + 32 } else { 2048 };

@@ -5,7 +5,7 @@
 //!   or clients want the event `expired`                                    --> first step at once --> a step each tick --> pause
 //! ```
 //!
-//! A cache needs no crawl, because such items are freed with their segment. So a crawl runs only on demand, and not before the
+//! A cache needs no crawl, because it frees such items by segment (`expired`). So a crawl runs only on demand, and not before the
 //! earliest expiry.
 //!
 //! Lives here: the crawl and its pace. Not here: whole segments that have expired (`maintenance`), the counts
@@ -28,6 +28,8 @@ pub(in crate::engine) struct Crawl {
     dead: Vec<Location>,
     /// A crawl begins whenever a key may have expired.
     pub is_continuous: bool,
+    /// The separate crawl over segments, for eviction.
+    pub(super) segments: super::expired::Lap,
 }
 
 impl Crawl {

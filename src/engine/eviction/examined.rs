@@ -1,10 +1,10 @@
-//! Lists the items that eviction has spared for their uses, and those that it has taken though they were used once, so that a
+//! Lists the items that eviction has spared for their uses, and those that it has taken though they may be in use elsewhere, so that a
 //! ring can keep their replicas together.
 //!
 //! Lives here: the bounded list. Not here: the reports (`cluster::replication::uses`).
 
 use crate::engine::Engine;
-use crate::engine::store::segment::Location;
+use crate::engine::store::segment::{Location, Queue};
 use crate::version::Version;
 
 /// The items examined since the list was last taken.
@@ -40,6 +40,12 @@ impl Engine {
     /// Takes the list. The next one is kept only if it `is_wanted`.
     pub(crate) fn take_examined(&mut self, is_wanted: bool) -> Examined {
         std::mem::replace(&mut self.examined, is_wanted.then(Examined::default)).unwrap_or_default()
+    }
+
+    /// Whether unused victims are listed too. In a long small queue, another owner may reach the same item much later.
+    #[inline]
+    pub(super) fn lists_unused(&self) -> bool {
+        self.examined.is_some() && self.log.queue_bytes(Queue::Small) > self.log.queue_bytes(Queue::Main)
     }
 
     /// Lists an item. One that may not be evicted needs no help.

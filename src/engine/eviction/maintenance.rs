@@ -1,7 +1,7 @@
 //! Runs the engine's background work in short ticks, so that stores need not wait for it.
 //!
 //! ```text
-//!   tick:  grow or shrink the index, free a piece of a removed structure, purge hashes, take a step of the crawl; then
+//!   tick:  grow or shrink the index, free a piece of a removed structure, purge hashes, take a step of the crawl and of `expired`; then
 //!          continue the running drain
 //!          else once a second: sweep the segments for expired ones, and drain them
 //!          else give memory back to other cores    (node over its limit, or a core in need, and this one is above its share)
@@ -44,6 +44,7 @@ impl Engine {
             | self.log.leaving.shed()
             | (!self.fields.is_empty() && self.expire_fields(now))
             | self.continue_crawl(now)
+            | self.continue_expired(now.seconds())
             | self.sweep_covers(now)
             | self.free_ahead(now, budget)
             | (self.has_flash() && self.tick_flash(now));
@@ -62,6 +63,7 @@ impl Engine {
                 return false;
             }
             self.sweep = Sweep { second: seconds.0, next: 0 };
+            self.publish_rank();
             if self.is_near_refusal() {
                 self.start_crawl(now);
             }

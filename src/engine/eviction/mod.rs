@@ -13,12 +13,12 @@
 //!                        copied to the open segment of its queue and group
 //! ```
 //!
-//! Memory comes, in this order, from mostly dead segments (`store::compaction`), from expired ones, from the small queue while it
-//! exceeds its share (`queue_size`), and otherwise from the main queue. While the arena still has free memory, the small queue
-//! passes its oldest segments to main unchanged.
+//! Memory comes first from expired items (`expired`) and mostly dead segments (`store::compaction`), then from the queue whose oldest
+//! extent is more overdue (`queue_size`). Only a use, or a ghost, takes an item to main, so items that are never used leave in the
+//! order of their arrival.
 //!
-//! A store fails only if its item cannot fit. While it waits for memory, every second victim raises the number of uses that a
-//! record needs to stay, and after six victims whole segments are evicted. So one call drains a few segments at most.
+//! A store fails only if its item cannot fit. While it waits for memory, every second segment raises the number of uses that a
+//! record needs to stay, and after six, whole segments are evicted. So one call drains a few segments at most.
 //!
 //! A long value lies outside its record, the head, and has its own position in the queue: evicting large items first would lose
 //! the popular ones. A segment that holds almost only heads moves to the end unchanged, because draining it would evict hundreds
@@ -31,7 +31,7 @@
 //! With a flash tier, an unused item is spilled instead of evicted: see `flash::spill`.
 //!
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
-//! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
+//! expired items. `queue_size` sizes the two queues, and `rebalance` moves memory between shards. `noeviction` protects `keep`
 //! databases and spills their values, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
 //! `examined` lists the outcomes for the replicas of a ring, and `clock_steps` moves expiries when the system's clock jumps.
 //!
@@ -41,14 +41,18 @@
 mod clock_steps;
 pub(super) mod crawler;
 pub(super) mod examined;
+mod expired;
 pub(super) mod fields;
 pub(super) mod maintenance;
 mod noeviction;
 pub(super) mod queue_size;
 pub(super) mod rebalance;
 pub(super) mod reclaim;
+#[cfg(test)]
+mod tests;
 pub(super) mod volatile;
 
+use self::queue_size::QueueSize;
 use super::Engine;
 use super::commands::memcached::Found;
 use super::flash::Readiness;
@@ -88,71 +92,29 @@ pub(super) enum Supply {
 }
 
 impl Engine {
-    /// Keeps the small queue within its share while nothing is evicted, by passing its oldest extents to main unchanged.
-    pub(super) fn promote(&mut self) {
-        while self.queue_size.is_over(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main))
-            && let Some(id) = self.log.oldest(Queue::Small)
-        {
-            let extent = self.log.extent(id);
-            if extent.state == segment::State::Open {
-                return;
-            }
-            self.note_passed(id);
-            self.log.pass(id, Queue::Main);
-        }
-    }
-
-    /// Lists the used items of an extent that leaves the small queue unexamined. In a full ring, the other owners evict them there.
-    fn note_passed(&mut self, id: u32) {
-        if self.examined.is_none() || self.statistics.evicted == 0 {
-            return;
-        }
-        if let Some(location) = self.log.extent(id).value_record() {
-            return self.note_if_used(location, self.hash_at(location));
-        }
-        let mut offset = 0;
-        while let (batch, next) = self.look_ahead(id, offset, BATCH)
-            && !batch.is_empty()
-        {
-            batch.into_iter().for_each(|(location, hash)| self.note_if_used(location, hash));
-            offset = next;
-        }
-    }
-
-    fn note_if_used(&mut self, location: Location, hash: u64) {
-        if let Some(uses @ 1..) = self.place_of(location, hash).map(|place| self.index.slot(place).frequency()) {
-            self.note_examined(location, uses);
-        }
-    }
-
     /// Continues the running drain, or starts on a new victim, until its memory is freed or `is_enough` holds. Returns false if
     /// there is no victim.
-    pub(super) fn free_one(
-        &mut self,
-        supply: Supply,
-        now: Seconds,
-        round: usize,
-        mut is_enough: impl FnMut(&mut Self) -> bool,
-    ) -> bool {
-        self.uses_more = (round / ROUNDS_PER_USE) as u32;
+    pub(super) fn free_one(&mut self, supply: Supply, now: Seconds, mut is_enough: impl FnMut(&mut Self) -> bool) -> bool {
         if self.drain.is_none() && !self.choose(supply, now) {
             return false;
         }
         // With a flash tier, purging a compacted cold segment would evict stubs that have room.
-        if round >= PATIENT_ROUNDS
+        if self.drains_count >= PATIENT_DRAINS
             && let Some(drain) = self.drain.as_mut().filter(|drain| self.flash.is_none() || drain.reason == Reason::Eviction)
         {
             drain.reason = Reason::Purge;
         }
+        let is_draining = self.drain.is_some();
         while self.drain.is_some() && !is_enough(self) {
             self.drain_slice(SLICE, now);
         }
+        self.drains_count += u32::from(is_draining);
         true
     }
 
     /// Returns to normal eviction after memory was freed: used items stay again.
     pub(super) fn be_patient(&mut self) {
-        self.uses_more = 0;
+        self.drains_count = 0;
         if let Some(drain) = &mut self.drain
             && drain.reason == Reason::Purge
         {
@@ -210,7 +172,7 @@ impl Engine {
     /// Picks the next victim and starts to drain it; a long value is evicted at once. False if there is no victim, or if it must
     /// wait for the flash tier.
     pub(super) fn choose(&mut self, supply: Supply, now: Seconds) -> bool {
-        if self.compact() {
+        if self.free_expired(now) {
             return true;
         }
         for _ in 0..VALUES_PASSED_MAX {
@@ -251,9 +213,8 @@ impl Engine {
         true
     }
 
-    /// The next extent to examine. Main gets no precedence for items that were passed to it unexamined: a loop over slightly more
-    /// keys than fit would always miss.
-    fn next_victim(&mut self, supply: Supply) -> Option<u32> {
+    /// The next extent to examine.
+    fn next_victim(&self, supply: Supply) -> Option<u32> {
         if let Some(queue) = self.laps.catching_up.or((supply == Supply::Kept).then_some(Queue::Kept)) {
             return self.log.oldest(queue);
         }
@@ -261,9 +222,10 @@ impl Engine {
         if cold.is_some() && self.is_cold_queue_over() {
             return cold;
         }
-        let first = self.queue_size.next(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main));
-        let second = if first == Queue::Small { Queue::Main } else { Queue::Small };
-        self.log.oldest(first).or_else(|| self.log.oldest(second)).or(cold)
+        let (small, main) = (self.log.oldest(Queue::Small), self.log.oldest(Queue::Main));
+        let age_of = |id: u32| self.queue_size.weigh(self.log.extent(id).queue, self.log.age_of(id));
+        let is_small_short = QueueSize::is_small_short(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main));
+        if is_small_short || main.map(age_of) > small.map(age_of) { main.or(small) } else { small }.or(cold)
     }
 
     /// Whether the unused items of a queue go to the flash tier or to the cold queue, instead of being evicted.
@@ -353,7 +315,7 @@ impl Engine {
         self.statistics.evicted_time_s = u64::from(record.idle_s(self.now.seconds()));
         let (bytes, queue) = (record.record_bytes() + self.log.extent_bytes(record), self.queue_of(location));
         let queue = if queue == Queue::Small { queue } else { Queue::Main };
-        if queue == Queue::Main || slot.frequency() > 0 {
+        if queue == Queue::Main || slot.frequency() > 0 || self.lists_unused() {
             self.note_examined(location, 0);
         }
         self.note_loss(location);
@@ -392,6 +354,11 @@ impl Engine {
             product if product <= HUGE_MEANS.saturating_mul(all_bytes) => 2,
             _ => 3,
         }
+    }
+
+    /// Uses that an item needs beyond those, while a store waits for memory.
+    fn uses_more(&self) -> u32 {
+        self.drains_count / DRAINS_PER_USE
     }
 
     /// The queue of an item. For a long value, that is the queue of its extent, not of its record.
@@ -470,7 +437,7 @@ impl Engine {
         let (record, extent) = (self.log.record(found.location), self.log.extent(self.log.extent_of(found.location)));
         let (queue, group, uses) = (extent.queue, extent.group, self.index.slot(found.place).frequency());
         let (is_head, can_spill) = (record.is_extended(), self.can_spill(record));
-        let is_used = reason == Reason::Eviction && uses >= self.uses_needed(queue, record.record_bytes()) + self.uses_more;
+        let is_used = reason == Reason::Eviction && uses >= self.uses_needed(queue, record.record_bytes()) + self.uses_more();
         if !is_head && is_used && self.move_precious(found, queue.warm(), group) {
             self.count_lap(found.place, queue);
             return true;
@@ -517,7 +484,7 @@ impl Engine {
             _ if extended || is_retained || self.is_unsaved(record.key()) => true,
             Reason::Purge => false,
             Reason::Eviction if record.is_tombstone() && !self.has_many_tombstones() => true,
-            Reason::Eviction => slot.frequency() >= self.uses_needed(queue, record.record_bytes()) + self.uses_more,
+            Reason::Eviction => slot.frequency() >= self.uses_needed(queue, record.record_bytes()) + self.uses_more(),
         };
         let target = if reason == Reason::Eviction && !is_stub { Queue::Main } else { queue };
         let found = Found { place, location };
@@ -551,10 +518,10 @@ const LARGE_MEANS: usize = 4;
 const HUGE_MEANS: usize = 16;
 /// Tombstones stay until they expire, as long as they take at most one part in this many of the shard's share.
 const TOMBSTONES_PART: usize = 16;
-/// While one store waits for memory, an item needs one more use to stay after each this many victims.
-const ROUNDS_PER_USE: usize = 2;
-/// Victims that one store may drain normally; further ones are evicted whole, so that memory is freed.
-const PATIENT_ROUNDS: usize = 6;
+/// While one store waits for memory, an item needs one more use to stay after each this many segments.
+const DRAINS_PER_USE: u32 = 2;
+/// Segments that one store may drain normally; further ones are evicted whole, so that memory is freed.
+const PATIENT_DRAINS: u32 = 6;
 /// Long values in a row that may be spared because they were used. Each is spared at most four times.
 const VALUES_PASSED_MAX: usize = 1024;
 /// Records whose index lines are fetched together.

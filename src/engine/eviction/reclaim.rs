@@ -27,6 +27,7 @@
 use std::sync::Arc;
 
 use super::noeviction::SPILLING;
+use super::volatile::Urgency;
 use super::{Reason, Supply};
 use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
@@ -211,35 +212,39 @@ impl Engine {
             if may_keep && (self.exchange(demand) || self.log.leaving.shed()) {
                 continue;
             }
-            // Under a volatile policy: the longer a write waits, the more uses an item needs to stay.
             let may_expire = may_keep && self.hand.is_some() && !self.exceeds_node(demand);
-            let uses_max = (victims / ROUNDS_PER_EXPIRING_USE) as u32;
             if may_keep && self.may_evict_for(demand) {
                 if self.held_bytes() < self.share_bytes() {
                     self.arena.want(self.log.segment_bytes());
                 }
                 self.claim(self.bytes_of(demand));
                 // In a small memory, the buffers of the flash tier leave kept values less than their bound.
-                if !(self.free_one(self.supply(), now.seconds(), victims, |engine| engine.has_pages_for(demand))
-                    || (self.has_flash() && self.free_one(Supply::Kept, now.seconds(), victims, |_| false)))
+                if !(self.free_one(self.supply(), now.seconds(), |engine| engine.has_pages_for(demand))
+                    || (self.has_flash() && self.free_one(Supply::Kept, now.seconds(), |_| false)))
                 {
                     break;
                 }
             } else if let Some(supply) =
                 self.precious_supply(may_keep).filter(|_| demand.value_bytes() < self.arena.limit_bytes())
             {
-                if !self.free_one(supply, now.seconds(), victims, |_| false) {
+                if !self.free_one(supply, now.seconds(), |_| false) {
                     break;
                 }
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
-            } else if !(self.free_dead(now) || (may_expire && self.evict_expiring(uses_max, now.seconds()))) {
+            } else if !(self.free_dead(now) || (may_expire && self.evict_expiring_for_write(now))) {
                 let may_spill = self.has_flash() && demand.value_bytes() < self.arena.limit_bytes();
                 return Err(if self.waits_for_others(may_expire || may_spill, now) { Refusal::Busy } else { FULL });
             }
             victims += 1;
         }
         Err(Refusal::Busy)
+    }
+
+    /// Evicts under a volatile policy. Other cores with better victims first get some time to free the memory.
+    fn evict_expiring_for_write(&mut self, now: Timestamp) -> bool {
+        self.evict_expiring(Urgency::Write, now.seconds())
+            || (!self.waits_for_others(false, now) && self.evict_expiring(Urgency::Overdue, now.seconds()))
     }
 
     /// Free bytes of the arena that are certain to meet a demand.
@@ -320,7 +325,7 @@ impl Engine {
         if !self.log.has_room(need.queue, need.group, need.record_bytes, spare) {
             let unneeded = self.log.free_pages_count().saturating_sub(need.pages) * PAGE_BYTES;
             let given = unneeded >= self.log.segment_bytes() && self.log.give_pages_back(need.pages) > 0;
-            return (given || self.may_lease()) && self.lease();
+            return (given || self.may_lease()) && self.log.lease();
         }
         // The free segment that the record needs stays.
         let kept = spare + usize::from(!self.log.fits_open(need.queue, need.group, need.record_bytes));
@@ -338,12 +343,12 @@ impl Engine {
 
     /// Leases a segment, where the arena has one for this shard.
     pub(in crate::engine) fn lease_free(&mut self) -> bool {
-        self.may_lease() && self.lease()
+        self.may_lease() && self.log.lease()
     }
 
     /// Leases a segment even if other shards wait for memory: the drain that needs it frees another one.
     pub(in crate::engine) fn lease_for_drain(&mut self) -> bool {
-        while !self.lease() {
+        while !self.log.lease() {
             if self.log.give_pages_back(0) == 0 && !self.log.leaving.shed() {
                 return false;
             }
@@ -353,15 +358,7 @@ impl Engine {
 
     /// Leases a segment for stubs, if necessary beyond the limit: without it, no spill could free memory.
     pub(in crate::engine) fn lease_beyond_limit(&mut self) -> bool {
-        self.lease_for_drain() || self.arena.clone().with_credit(self.log.segment_bytes(), || self.lease())
-    }
-
-    fn lease(&mut self) -> bool {
-        let leased = self.log.lease();
-        if leased {
-            self.promote();
-        }
-        leased
+        self.lease_for_drain() || self.arena.clone().with_credit(self.log.segment_bytes(), || self.log.lease())
     }
 }
 
@@ -538,7 +535,8 @@ impl Engine {
             self.compact_ahead(now);
         }
         if self.drain.is_none() && !(self.is_near_refusal() && self.compact()) {
-            return (self.owes_expiring() && self.evict_expiring(0, now.seconds())) || !self.log.leaving.is_empty();
+            return (self.owes_expiring() && self.evict_expiring(Urgency::Ahead, now.seconds()))
+                || !self.log.leaving.is_empty();
         }
         self.drain_slice(budget, now.seconds());
         true
@@ -569,7 +567,7 @@ impl Engine {
             // A request that cannot be met is no reason to evict.
             let wanted = Some(self.arena.wanted_bytes())
                 .filter(|bytes| !self.exceeds_node(Demand::Bytes { bytes: *bytes, is_kept: false }));
-            self.missing_bytes(wanted.unwrap_or(0) + self.log.segment_bytes()) > 0
+            self.missing_bytes(wanted.unwrap_or(0) + self.expiring_margin_bytes()) > 0
         }
     }
 
@@ -794,8 +792,6 @@ const FULL: Refusal = Refusal::Final(Error::OutOfMemory);
 const ROUNDS_MAX: usize = 64;
 /// Segments that one write compacts before it yields to other requests.
 const DEAD_SEGMENTS_MAX: usize = 16;
-/// Rounds after which an item with an expiry needs one more use to stay. In the last of `DEAD_SEGMENTS_MAX` rounds, none stays.
-const ROUNDS_PER_EXPIRING_USE: usize = 4;
 /// Segments of credit beyond a demand: the spare one, and a step of each table of the index.
 const CREDIT_SEGMENTS: usize = 3;
 /// Writes wait for other cores' dead memory for at most this many milliseconds in each period. That is long enough to wake a

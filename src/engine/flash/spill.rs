@@ -277,13 +277,13 @@ impl Engine {
             return;
         }
         self.blocking_on_flash(|engine| {
+            // Used items go too, as for a write that has waited long.
+            engine.drains_count = TEST_ROUNDS_MAX as u32;
             for (supply, queue) in [(Supply::Usual, Queue::Small), (Supply::Usual, Queue::Main), (Supply::Kept, Queue::Kept)] {
                 // Otherwise the victims could come from the cold queue.
                 engine.laps.catching_up = Some(queue);
                 for _ in 0..TEST_ROUNDS_MAX {
-                    if engine.log.queue_bytes(queue) == 0
-                        || !engine.free_one(supply, engine.now.seconds(), TEST_ROUNDS_MAX, |_| false)
-                    {
+                    if engine.log.queue_bytes(queue) == 0 || !engine.free_one(supply, engine.now.seconds(), |_| false) {
                         break;
                     }
                 }

@@ -284,7 +284,9 @@ fn a_core_that_begins_on_a_full_node_gets_its_share() {
             shards.store_at(1, length);
         }
         let counts = [0, 1].map(|core| shards.engines[core].statistics().items_count as usize);
-        if counts.iter().any(|count| count * length < MEMORY_BYTES * 3 / 8) {
+        // As in one cache, a core with few of the writes needs only as large a part of the memory.
+        let least_bytes = (MEMORY_BYTES * 3 / 8).min(MEMORY_BYTES / (1 + early_stores));
+        if counts.iter().any(|count| count * length < least_bytes) {
             starved.push((length, early_stores, counts));
         }
     }

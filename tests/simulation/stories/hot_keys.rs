@@ -29,7 +29,7 @@ fn missing(story: &mut Story) -> Vec<usize> {
     (0..HOT_COUNT).filter(|&number| !story.ask(0, &commands(number)[1]).ends_with('h')).collect()
 }
 
-/// A full ring that has all hot keys. Keys that are hot from the start enter the main queue unexamined.
+/// A full ring that has all hot keys.
 fn full_ring(first_hot_round: usize, mistake: Option<Mistake>) -> Story {
     full_ring_with(first_hot_round, mistake, |story, sets| sets.iter().for_each(|set| assert_eq!(story.ask(0, set), "STORED")))
 }
@@ -37,7 +37,7 @@ fn full_ring(first_hot_round: usize, mistake: Option<Mistake>) -> Story {
 fn full_ring_with(first_hot_round: usize, mistake: Option<Mistake>, store_pages: impl Fn(&mut Story, &[String])) -> Story {
     let mut story = Story::of_plan(Plan { memory_bytes: 6 << 20, ..plan_of(vec![1; 3], 2, mistake) });
     let page = "p".repeat(3000);
-    for round in 0..first_hot_round + 40 {
+    for round in 0..first_hot_round + 48 {
         // A large item needs three uses to stay.
         for _ in (0..3).filter(|_| round >= first_hot_round) {
             missing(&mut story).into_iter().for_each(|number| _ = story.ask(0, &commands(number)[0]));
@@ -63,8 +63,8 @@ fn the_replicas_of_a_full_cache_hold_what_is_read() {
     assert!(counts[0].max(counts[1]) <= HOT_COUNT / 50 && counts[2] > HOT_COUNT / 10, "{counts:?} of {HOT_COUNT}");
 }
 
-/// Symptom: after bursts of writes, or on busy CPUs, a death cost up to a sixth of the hot keys. Causes: items that entered the main queue
-/// unexamined were not reported, and none was restored while a lease was late. Cure: they are reported, and postponed.
+/// Symptom: after bursts of writes, or on busy CPUs, a death cost up to a sixth of the hot keys. Causes: a replica left a long
+/// small queue unreported, and none was restored while a lease was late. Cure: such victims are reported, and reports are postponed.
 #[test]
 fn bursts_and_late_leases_cost_no_replica_of_a_hot_key() {
     let store_beside_paused_node = |story: &mut Story, sets: &[String]| {
@@ -77,9 +77,9 @@ fn bursts_and_late_leases_cost_no_replica_of_a_hot_key() {
         }
         assert_eq!(stored_count, sets.len());
     };
-    let counts = [None, Some(Mistake::UsesNotPostponed)]
-        .map(|mistake| lost_count(full_ring_with(40, mistake, store_beside_paused_node)));
-    assert!(counts[0] == 0 && counts[1] > 0, "{counts:?} of {HOT_COUNT}");
+    let counts = [(20, None), (30, None), (40, None), (30, Some(Mistake::UsesNotPostponed))]
+        .map(|(round, mistake)| lost_count(full_ring_with(round, mistake, store_beside_paused_node)));
+    assert!(counts[..3] == [0; 3] && counts[3] > 0, "{counts:?} of {HOT_COUNT}");
 }
 
 /// Each node starts empty, and gets its keys back from the others before the next one goes. Nobody stores a hot key again.

@@ -49,7 +49,10 @@ impl Engine {
         if self.has_upstream(key.bytes) {
             return if self.hides_old(hash, key.bytes) { None } else { self.locate_unusual(hash, key, now) };
         }
-        let (place, slot) = self.index.first_match(hash)?;
+        let Some((place, slot)) = self.index.first_match(hash) else {
+            self.queue_size.note_miss(&mut self.index, hash);
+            return None;
+        };
         let record = self.log.record(slot.location());
         if record.key() != key.bytes
             || record.has_ended(self.now)

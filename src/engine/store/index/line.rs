@@ -92,6 +92,16 @@ pub(in crate::engine) enum Ghost {
     Evicted(Queue),
     /// It was in use and expired.
     Expired,
+    /// It was evicted, and a read has missed it since.
+    Missed,
+}
+
+/// The eviction that a ghost records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) struct Eviction {
+    pub queue: Queue,
+    /// The number of ghosts that were made since.
+    pub age: u64,
 }
 
 impl Ghost {
@@ -99,11 +109,13 @@ impl Ghost {
         match self {
             Self::Evicted(queue) => queue as u64,
             Self::Expired => 2,
+            Self::Missed => 3,
         }
     }
 
-    fn from_bits(bits: u64) -> Self {
-        [Self::Evicted(Queue::Small), Self::Evicted(Queue::Main)].get(bits as usize).copied().unwrap_or(Self::Expired)
+    fn of_slot(word: u64) -> Self {
+        [Self::Evicted(Queue::Small), Self::Evicted(Queue::Main), Self::Expired, Self::Missed]
+            [(word >> GHOST_KIND_SHIFT & 3) as usize]
     }
 }
 
@@ -180,21 +192,41 @@ fn oldest_ghost(line: &Line, epoch: u64) -> Option<usize> {
 /// Removes the ghost of a hash from a line of this depth, and returns it with its age.
 #[inline]
 pub(super) fn take_ghost(line: &mut Line, hash: u64, depth: u32, epoch: u64) -> Option<(Ghost, u64)> {
-    let word = std::mem::take(line.0.iter_mut().find(|word| is_ghost_of(**word, hash, depth))?);
-    Some((Ghost::from_bits(word >> GHOST_KIND_SHIFT & 3), ghost_age(word, epoch)))
+    let word = std::mem::take(&mut line.0[find_ghost(line, hash, depth)?]);
+    Some((Ghost::of_slot(word), ghost_age(word, epoch)))
+}
+
+/// Turns the ghost of an evicted item with this hash into `Ghost::Missed`, and returns the eviction.
+#[inline]
+pub(super) fn mark_missed(line: &mut Line, hash: u64, depth: u32, epoch: u64) -> Option<Eviction> {
+    let word = &mut line.0[find_ghost(line, hash, depth)?];
+    let Ghost::Evicted(queue) = Ghost::of_slot(*word) else { return None };
+    *word |= Ghost::Missed.to_bits() << GHOST_KIND_SHIFT;
+    Some(Eviction { queue, age: ghost_age(*word, epoch) })
+}
+
+/// The ghost of a hash in a line of this depth.
+#[inline]
+pub(super) fn ghost_of(line: &Line, hash: u64, depth: u32) -> Option<Ghost> {
+    Some(Ghost::of_slot(line.0[find_ghost(line, hash, depth)?]))
 }
 
 /// Whether a line of this depth has the ghost of an evicted item with this hash.
 pub(super) fn has_evicted(line: &Line, hash: u64, depth: u32) -> bool {
-    line.0
-        .iter()
-        .any(|&word| is_ghost_of(word, hash, depth) && Ghost::from_bits(word >> GHOST_KIND_SHIFT & 3) != Ghost::Expired)
+    ghost_of(line, hash, depth).is_some_and(|ghost| ghost != Ghost::Expired)
 }
 
 #[inline]
-fn is_ghost_of(word: u64, hash: u64, depth: u32) -> bool {
-    let wanted = window(hash, depth) << HASH_SHIFT | GHOST | (hash >> 48) << 20;
-    (word ^ wanted) & (HASH_MASK | KIND_MASK | GHOST_HASH_MASK) == 0
+fn find_ghost(line: &Line, hash: u64, depth: u32) -> Option<usize> {
+    let mut found = matches(line, window(hash, depth) << HASH_SHIFT | GHOST);
+    while found != 0 {
+        let at = found.trailing_zeros() as usize;
+        if line.0[at] & GHOST_HASH_MASK == (hash >> 48) << 20 {
+            return Some(at);
+        }
+        found &= found - 1;
+    }
+    None
 }
 
 /// Approximate number of evictions since a ghost was made.

@@ -32,8 +32,8 @@ use crate::key::Key;
 mod line;
 mod view;
 
+pub(in crate::engine) use line::{Eviction, Ghost, Slot};
 use line::{GHOST, LINK, LINK_SLOT, LIVE, link_of, matches, take_ghost, vacancy, wanted, window, window_start};
-pub(in crate::engine) use line::{Ghost, Slot};
 pub(in crate::engine) use view::IndexView;
 
 /// The index.
@@ -424,6 +424,15 @@ impl Index {
     pub fn has_evicted(&self, hash: u64) -> bool {
         let (number, depth) = self.line_of(hash);
         line::has_evicted(self.line(number), hash, depth)
+    }
+
+    /// Notes in the ghost of an evicted key that a read has missed it. Returns the eviction the first time. The stripe stays open, as
+    /// for a use.
+    #[inline]
+    pub fn mark_missed(&mut self, hash: u64) -> Option<Eviction> {
+        let epoch = Some(self.epoch).filter(|&epoch| epoch > 0)?;
+        let (number, depth) = self.line_of(hash);
+        line::mark_missed(self.line_mut(number), hash, depth, epoch)
     }
 
     /// Removes the key's ghost. Returns it with its age in ghosts, if that is at most `ghosts_max`.

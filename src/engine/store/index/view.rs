@@ -2,7 +2,7 @@
 //!
 //! Lives here: that search. Not here: how its result is validated (`direct`), the writer's own searches (`index`).
 
-use super::line::{Slot, has_evicted, link_of, matches, wanted};
+use super::line::{Ghost, Slot, ghost_of, link_of, matches, wanted};
 use super::{CHAIN_LINES_MAX, line_of};
 use crate::arena::LinesView;
 
@@ -29,10 +29,11 @@ impl IndexView {
         None
     }
 
-    /// See `Index::has_evicted`. `None` as for `first_match`.
-    pub fn has_evicted(&self, hash: u64, count: usize) -> Option<bool> {
+    /// The ghost of a hash. The outer `None` is as for `first_match`.
+    #[inline]
+    pub fn ghost(&self, hash: u64, count: usize) -> Option<Option<Ghost>> {
         let (number, depth) = line_of(hash, count, count.checked_ilog2()?);
-        Some(has_evicted(&self.lines.copy(number as usize)?, hash, depth))
+        Some(ghost_of(&self.lines.copy(number as usize)?, hash, depth))
     }
 
     /// Prefetches the first line of a hash.

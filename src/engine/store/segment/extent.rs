@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::Location;
 use crate::arena::{Body, PAGE_BYTES, Segment};
 use crate::call::Large;
+use crate::time::Expiry;
 use crate::version::Version;
 
 /// Which queue an extent waits in.
@@ -81,12 +82,25 @@ pub(in crate::engine) struct Extent {
     pub(super) heads_bytes: u32,
     /// No record expires later; `NEVER_S` if one never does.
     pub expiry_max_s: u32,
-    /// False if no short item in it has an expiry.
-    pub may_expire: bool,
+    /// No short item in it expires earlier; `NEVER_S` if none has an expiry.
+    pub expiry_min_s: u32,
+    /// The second from which a search for its expired items is worthwhile.
+    pub scan_at_s: u32,
+    /// When it came to the end of its queue.
+    pub queued_at: QueueTime,
     /// No record has a higher version. A structure has no records, and keeps `Log::copy_name` here.
     pub version_max: Version,
     pub(super) previous: u32,
     pub(super) next: u32,
+}
+
+/// A moment, counted in the bytes that have come to the end of a queue. So ages do not depend on the load's pace or pauses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::engine) struct QueueTime {
+    /// Compares the queues of one shard, which may be alone in moving many items.
+    pub shard_bytes: u64,
+    /// Compares shards.
+    pub node_bytes: u64,
 }
 
 /// The contents of an extent.
@@ -124,12 +138,18 @@ impl Extent {
     #[inline]
     pub fn note_expiry(&mut self, expiry_s: u32) {
         self.expiry_max_s = self.expiry_max_s.max(expiry_s);
-        self.may_expire |= expiry_s != super::NEVER_S;
+        self.expiry_min_s = self.expiry_min_s.min(expiry_s);
+        self.scan_at_s = self.scan_at_s.min(expiry_s);
     }
 
     /// Whether this segment holds almost only heads, the records of long values. They are evicted with their values.
     pub fn is_of_heads(&self) -> bool {
         u64::from(self.heads_bytes) * HEADS_PART > u64::from(self.live_bytes) * (HEADS_PART - 1)
+    }
+
+    /// The next extent of its queue.
+    pub fn behind(&self) -> Option<u32> {
+        (self.next != super::NONE).then_some(self.next)
     }
 
     /// Where the record of a long value lies; `None` for a segment.
@@ -139,6 +159,11 @@ impl Extent {
             Content::Body(_, location) | Content::Pages(_, location) | Content::Large(_, _, location) => Some(location),
         }
     }
+}
+
+/// An expiry as `Extent::expiry_max_s` counts it.
+pub(in crate::engine) fn expiry_max_of(expiry: Expiry) -> u32 {
+    if expiry == Expiry::NEVER { super::NEVER_S } else { expiry.0 }
 }
 
 /// A segment counts as one of heads if other records make up less than one part in this many of its live bytes.

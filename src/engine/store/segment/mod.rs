@@ -46,8 +46,8 @@ mod prefetch;
 mod queues;
 
 use self::lazy_free::Leaving;
-use extent::Content;
-pub(in crate::engine) use extent::{Extent, Queue, State};
+use extent::{Content, QueueTime};
+pub(in crate::engine) use extent::{Extent, Queue, State, expiry_max_of};
 use holes::{BIRTHS, Hole, Holes};
 pub(in crate::engine) use prefetch::prefetch_record;
 use queues::Queues;
@@ -109,7 +109,7 @@ impl Log {
             end_bytes: arena.segments_count() as usize * arena.segment_bytes(),
             extents: Slab::new(),
             owner: vec![0; arena.segments_count() as usize],
-            queues: Queues::new(arena.segment_bytes()),
+            queues: Queues::new(arena),
             open: [[NONE; GROUPS_MAX]; _],
             free: Vec::new(),
             free_pages: Vec::new(),
@@ -434,12 +434,14 @@ impl Log {
         Location((offset / UNIT_BYTES) as u64)
     }
 
-    /// Closes the open segment of a queue and group to new records.
+    /// Closes the open segment of a queue and group to new records. It goes to the end of its queue, or the newest items of a group
+    /// that fills slowly would be the next victims.
     pub fn seal(&mut self, queue: Queue, group: u8) {
         let id = std::mem::replace(&mut self.open[queue as usize][group as usize], NONE);
         if id == NONE {
             return;
         }
+        self.pass(id, queue);
         let extent = &mut self.extents[id as usize];
         extent.state = State::Sealed;
         self.sealed_count += 1;
@@ -472,7 +474,9 @@ impl Log {
             live_items: 0,
             heads_bytes: 0,
             expiry_max_s: 0,
-            may_expire: false,
+            expiry_min_s: NEVER_S,
+            scan_at_s: NEVER_S,
+            queued_at: QueueTime::default(),
             version_max: Version::NONE,
             previous: NONE,
             next: NONE,
@@ -486,6 +490,11 @@ impl Log {
     pub fn pass(&mut self, id: u32, queue: Queue) {
         self.queues.unlink(id, &mut self.extents);
         self.queues.push(queue, id, &mut self.extents);
+    }
+
+    /// The time that an extent has waited in its queue, by this shard's `QueueTime`.
+    pub fn age_of(&self, id: u32) -> u64 {
+        self.queues.clock_bytes - self.extent(id).queued_at.shard_bytes
     }
 
     /// See [`Queues::oldest`].
@@ -822,7 +831,7 @@ impl Log {
                     let record = self.record(location);
                     assert!(expiry_max_of(record.expiry()) <= extent.expiry_max_s && record.version() <= extent.version_max);
                     let lasts = expiry_max_of(record.expiry()) == NEVER_S;
-                    assert!(extent.may_expire || lasts || record.extent().is_some() || record.is_tombstone());
+                    assert!(extent.expiry_min_s != NEVER_S || lasts || record.extent().is_some() || record.is_tombstone());
                     (items, bytes) = (items + 1, bytes + record.record_bytes() as u32);
                     heads_bytes += if record.extent().is_some() { record.record_bytes() as u32 } else { 0 };
                 }
@@ -868,11 +877,6 @@ const HOLES_TRIED_MAX: usize = 8;
 #[inline]
 fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
     (live_bytes as usize * 8) >> segment_shift
-}
-
-/// An expiry as `Extent::expiry_max_s` counts it.
-pub(in crate::engine) fn expiry_max_of(expiry: Expiry) -> u32 {
-    if expiry == Expiry::NEVER { NEVER_S } else { expiry.0 }
 }
 
 /// Pages of the longest value that is kept in pages.

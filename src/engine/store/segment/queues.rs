@@ -2,14 +2,20 @@
 //!
 //! Lives here: their order and their bytes. Not here: the content of an extent (`extent`), which queue gives a victim (`eviction`).
 
+use std::sync::Arc;
+
 use slab::Slab;
 
-use super::{Extent, GROUPS_MAX, NONE, Queue, State};
+use super::{Extent, GROUPS_MAX, NONE, Queue, QueueTime, State};
+use crate::arena::Arena;
 
 /// All queues.
 pub(super) struct Queues {
     ends: [QueueEnds; Queue::ALL.len()],
     segment_bytes: usize,
+    /// The present, as `QueueTime::shard_bytes`.
+    pub clock_bytes: u64,
+    arena: Arc<Arena>,
 }
 
 /// One queue of extents.
@@ -21,8 +27,9 @@ struct QueueEnds {
 }
 
 impl Queues {
-    pub fn new(segment_bytes: usize) -> Self {
-        Self { ends: [QueueEnds { head: NONE, tail: NONE, bytes: 0 }; _], segment_bytes }
+    pub fn new(arena: &Arc<Arena>) -> Self {
+        let ends = [QueueEnds { head: NONE, tail: NONE, bytes: 0 }; _];
+        Self { ends, segment_bytes: arena.segment_bytes(), clock_bytes: 0, arena: arena.clone() }
     }
 
     pub fn bytes(&self, queue: Queue) -> usize {
@@ -48,6 +55,8 @@ impl Queues {
         }
         let extent = &mut extents[id as usize];
         (extent.previous, extent.next, extent.queue) = (previous, NONE, queue);
+        self.clock_bytes += bytes as u64;
+        extent.queued_at = QueueTime { shard_bytes: self.clock_bytes, node_bytes: self.arena.advance_queue_clock(bytes) };
     }
 
     /// Takes an extent out of its queue.

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::table::POLICIES;
-use crate::engine::Victims;
+use crate::engine::{Order, Victims};
 use crate::node::options::Options;
 use crate::node::redis::server::cluster::topology;
 use crate::node::redis::server::disk::NOT_SAVED;
@@ -67,11 +67,12 @@ pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
     }
 }
 
-/// The name says which keys may go. Their order is the engine's own under all names.
+/// The name says which keys may go. Their order is the engine's own under all names but `volatile-ttl`.
 fn victims(policy: &str) -> Victims {
     match policy.split('-').next() {
         Some("allkeys") => Victims::All,
-        Some("volatile") => Victims::Expiring,
+        Some("volatile") if policy == "volatile-ttl" => Victims::Expiring(Order::NearestExpiry),
+        Some("volatile") => Victims::Expiring(Order::LeastUsed),
         _ => Victims::None,
     }
 }
