@@ -8,7 +8,7 @@
 # A part that fails is named at the end, and the others go on. All parts take about 70 minutes, and need 20 GB below /var/tmp.
 set -uo pipefail
 here=$(dirname "$0")
-parts=(setups cores hot_keys crossing one_core first_request several_keys growth jobs other_clients collections misses flash epoll modes ring ring_size disk
+parts=(setups cores hot_keys crossing one_core first_request several_keys growth jobs other_clients collections misses policies flash epoll modes ring ring_size disk
     ordered long_answers transfer)
 short=(--rounds 3 --duration 1 --warm_up 0.1)
 address='-p {port} -m 1024 -l 127.0.0.1'
@@ -41,6 +41,7 @@ misses() {
     loadgen misses --trace="${TRACES:?name the folder of the traces}"/{orm-busy,orm-night,web07}.trace.xz --limit 500000 --shares 3,10,30 -- \
         'pbcache -t 1 -l 127.0.0.1 -p {port} --admin_port 0 -I 2m -m {mib}' 'memcached -t 1 -l 127.0.0.1 -p {port} -u nobody -I 2m -m {mib}'
 }
+policies() { "$here/parts/policies.py" pbcache memcached valkey-server; }
 flash() { "$here/parts/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1 --rounds 9; }
 epoll() {
     compare -- "pbcache -t 2 $address --io epoll" "pbcache -t 2 $address --io io_uring" "memcached -t 2 $address -U 0 -u nobody"
