@@ -97,6 +97,25 @@ pub(in crate::runtime) fn has_default_policy() -> bool {
     unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) == libc::c_long::from(libc::SCHED_OTHER) }
 }
 
+/// Gives the calling thread the CPUs of the process's first thread, and its policy if that is the default. A thread that a core
+/// starts inherits that core's single CPU, and `SCHED_BATCH` under load.
+pub(in crate::runtime) fn unpin_thread() {
+    let (first, mut cpus) = (libc::c_long::from(std::process::id()), [0u64; CPUS_MAX / 64]);
+    // SAFETY: the kernel writes and reads at most the given length of `cpus`. A refusal costs only speed.
+    let has_default_policy = unsafe {
+        if libc::syscall(libc::SYS_sched_getaffinity, first, size_of_val(&cpus), cpus.as_mut_ptr()) > 0 {
+            libc::syscall(libc::SYS_sched_setaffinity, 0, size_of_val(&cpus), cpus.as_ptr());
+        }
+        libc::syscall(libc::SYS_sched_getscheduler, first) == libc::c_long::from(libc::SCHED_OTHER)
+    };
+    if has_default_policy {
+        set_batch_policy(false);
+    }
+}
+
+/// The most CPUs that Linux can be built for.
+const CPUS_MAX: usize = 8192;
+
 /// Gives the calling thread `SCHED_BATCH` or `SCHED_OTHER`, and keeps its nice value. Returns false if that is refused.
 pub(in crate::runtime) fn set_batch_policy(is_batch: bool) -> bool {
     let (policy, priority): (libc::c_int, libc::c_int) = (if is_batch { libc::SCHED_BATCH } else { libc::SCHED_OTHER }, 0);

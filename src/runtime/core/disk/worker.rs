@@ -14,6 +14,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use crate::disk::Fault;
 use crate::routing::ShardId;
 use crate::runtime::os::disk_files::Job;
+use crate::runtime::os::sys;
 use crate::runtime::shared::Shared;
 
 /// A finished job, and the number of bytes that it transferred.
@@ -30,6 +31,7 @@ impl Worker {
     pub fn start(shared: Arc<Shared>, core: ShardId) -> io::Result<Self> {
         let ((jobs, queue), (results, finished)) = (unbounded::<Job>(), unbounded());
         std::thread::Builder::new().name(format!("pbcache-io-{}", core.0)).spawn(move || {
+            sys::unpin_thread();
             for mut job in queue {
                 let result = job.run();
                 _ = results.send((job, result));

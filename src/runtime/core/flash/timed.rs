@@ -21,6 +21,7 @@ use crate::engine::flash::{Ask, Device, Errno, Finished};
 use crate::limits;
 use crate::routing::ShardId;
 use crate::runtime::os::flash_files::FlashFiles;
+use crate::runtime::os::sys;
 
 /// The flash files, as the engine of one core uses them.
 pub(super) struct TimedFiles {
@@ -50,7 +51,10 @@ impl TimedFiles {
 
     fn start(&self) -> Option<Thread> {
         let ((asks, queue), (results, finished), files) = (unbounded::<Ask>(), unbounded(), self.files.clone());
-        let serve = move || queue.into_iter().for_each(|ask| _ = results.send(files.finish(ask)));
+        let serve = move || {
+            sys::unpin_thread();
+            queue.into_iter().for_each(|ask| _ = results.send(files.finish(ask)));
+        };
         std::thread::Builder::new().name(format!("pbcache-flash-{}", self.core.0)).spawn(serve).ok()?;
         Some(Thread { asks, finished })
     }

@@ -14,6 +14,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use crate::engine::flash::{Action, Ask, Device, Finished};
 use crate::routing::ShardId;
 use crate::runtime::os::flash_files::FlashFiles;
+use crate::runtime::os::sys;
 use crate::runtime::shared::Shared;
 
 /// The core's handle to the threads, which end when it is dropped.
@@ -29,6 +30,7 @@ impl Workers {
         for queue in std::iter::repeat_n(read_queue, READERS_COUNT).chain([write_queue]) {
             let (files, shared, results): (_, _, Sender<Finished>) = (files.clone(), shared.clone(), results.clone());
             std::thread::Builder::new().name(format!("pbcache-flash-{}", core.0)).spawn(move || {
+                sys::unpin_thread();
                 for ask in queue {
                     _ = results.send(files.finish(ask));
                     shared.cores[usize::from(core.0)].ring_doorbell();
