@@ -156,6 +156,13 @@ pub const BATCH_COMMANDS_MAX: usize = 16;
 /// reply, or one burst of the pump. 64 KiB is 500 replies of 100-byte values.
 pub const OUTPUT_TURN_BYTES_MAX: usize = 64 << 10;
 
+/// A collection's packed form that is longer than this becomes a structure even when it is only read, in bytes.
+pub(crate) const READ_PACKED_BYTES_MAX: usize = 8 << 10;
+/// The longest packed form of a collection that spills to flash, in bytes. Each use builds its structure again, while the core waits.
+pub(crate) const SPILLED_COLLECTION_BYTES_MAX: usize = 2 << 20;
+/// Values on flash that one connection may ask for at once, whatever its last replies were, in bytes.
+pub(crate) const COLD_REPLIES_BYTES_MAX: usize = 4 << 20;
+
 /// Elements of a collection are answered from a snapshot, piece by piece, if they are longer than this together, in bytes.
 pub(crate) const ANSWER_AT_ONCE_BYTES_MAX: usize = 256 << 10;
 /// A longer answer is never copied whole, and another node gets it only as fast as its client reads, in bytes.

@@ -202,6 +202,12 @@ pub trait Keys {
     fn take(&mut self, key: &[u8]) -> Option<Box<dyn Large>>;
     /// Keeps the same value in another form, because that is better to work on: no change, no new version. May do nothing.
     fn reform(&mut self, key: &[u8], large: Box<dyn Large>);
+    /// Works like `reform`, and may give back a structure that is not kept, as for a value on flash. The command then reads that.
+    #[doc(hidden)]
+    fn offer(&mut self, key: &[u8], large: Box<dyn Large>) -> Option<Box<dyn Large>> {
+        self.reform(key, large);
+        None
+    }
     /// Removes a key. False if it is not there.
     fn remove(&mut self, key: &[u8]) -> bool;
     /// Sets when a key ends. Gives it a new version. False if it is not there.

@@ -108,7 +108,9 @@ impl Engine {
         }
         let Some(announced) = self.deltas.announced.take() else { return false };
         let key = self.log.record(location).key().to_vec();
-        let is_entered = announced.hash == hash && announced.base < version && self.has_room_for_chain(&key);
+        // The log has only the stub of a base with a backing.
+        let has_base = announced.base < version && self.backing_at(hash, announced.base).is_none();
+        let is_entered = announced.hash == hash && has_base && self.has_room_for_chain(&key);
         if is_entered && announced.moves_expiry && !self.journal.chains.is_renewable(&key, announced.base) {
             self.journal.enter_key(&key, hash, version, self.logged_bytes(self.log.record(location)));
             self.journal.chains.begin(&key, version, true);
@@ -153,8 +155,8 @@ impl Engine {
         }
     }
 
-    /// Returns a string of this version to memory, if the replay has spilled it: only there can it be patched.
-    fn recall(&mut self, key: &Key<'_>, version: Version) -> Result<(), Refusal> {
+    /// Returns a value of this version to memory, if the replay has spilled it: only there can it be changed.
+    pub(super) fn recall(&mut self, key: &Key<'_>, version: Version) -> Result<(), Refusal> {
         let record = self.slot_of(key.bytes, self.index.hash(key)).map(|slot| self.log.record(slot.location()));
         if !record.is_some_and(|record| record.version() == version && record.stub().is_some()) {
             return Ok(());

@@ -190,7 +190,8 @@ impl Engine {
     pub(in crate::engine) fn note_expiry(&mut self, location: Location, hash: u64) {
         self.tell_readers(location);
         let has_chain = |record: Record<'_>| self.journal.chains.copy_of(record.key(), record.version()).is_some();
-        if self.journal.is_on && (self.log.is_large(location) || has_chain(self.log.record(location))) {
+        let has_base = |record: Record<'_>| has_chain(record) || self.is_buffered_collection(record);
+        if self.journal.is_on && (self.log.is_large(location) || has_base(self.log.record(location))) {
             // The entry has the record's version, for the tombstone that may replace it.
             let (record, shown) = (self.log.record(location), self.journal.shown);
             self.journal.enter_key(record.key(), hash, record.version(), 0);

@@ -229,10 +229,33 @@ impl Engine {
         if replica.typing.kind == Kind::STRING {
             return self.restore_patches(replica, base);
         }
-        let is_taken = self.structure_at(&replica.key, base).is_some()
-            && self.merge_changes(replica, base, self.now) == Some(Merge::Taken);
+        let is_taken = match self.structure_at(&replica.key, base) {
+            Some(_) => self.merge_changes(replica, base, self.now) == Some(Merge::Taken),
+            None => self.has_stubs() && self.restore_changes_of_stub(replica, base),
+        };
         self.note_length(&replica.key, replica.version);
         is_taken
+    }
+
+    /// Works like `restore_changes` for a structure that the replay has spilled.
+    #[cold]
+    fn restore_changes_of_stub(&mut self, replica: &Replica<'_>, base: Version) -> bool {
+        let found =
+            self.find_base(Base { key: replica.key.bytes, hash: self.index.hash(&replica.key), version: base }, self.now);
+        if found.is_none_or(|found| self.log.record(found.location).stub().is_none()) {
+            return false;
+        }
+        // The new structure does not know the name of its copy.
+        self.journal.has_unlogged_forms = true;
+        let merged = self.overdraw(|engine| {
+            engine.recall(&replica.key, base).ok()?;
+            engine.merge_changes(replica, base, engine.now)
+        });
+        if merged != Some(Merge::Taken) {
+            self.journal.has_lost_precious |= self.is_precious(&replica.key);
+            self.skip(&replica.key);
+        }
+        merged == Some(Merge::Taken)
     }
 
     /// Expires an item that the replay has kept past its expiry. The log gets an entry, or each later replay would keep it too.

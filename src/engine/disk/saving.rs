@@ -33,18 +33,35 @@ impl Engine {
             return;
         }
         match self.log.copy_name(slot.location()) {
-            None => self.log_record(record, *key, self.uses_of(slot), put),
+            _ if !self.is_logged_in_parts(slot.location()) => self.log_record(record, *key, self.uses_of(slot), put),
             Some(Version::NONE) => copier.push(key.bytes),
-            Some(_) => {}
+            _ => {}
         }
     }
 
-    /// Queues the structure of a key for a new copy, if its changes still build on `copy`.
-    pub(crate) fn copy_again(&self, key: &[u8], copy: Version, copier: &mut Copier) {
-        let Some(location) = self.slot_of(key, self.index.hash(&Key::new(key))).map(|slot| slot.location()) else { return };
-        let is_needed = self.log.copy_name(location) == Some(copy) && self.is_worth_saving(self.log.record(location));
-        if is_needed && !is_planted!(self, StructureNotMoved) {
-            copier.push(key);
+    /// Saves the collection of a key again, if the log has it only as the copy `copy` and its changes.
+    pub(crate) fn copy_again(
+        &self,
+        key: &[u8],
+        copy: Version,
+        form: Form<'_>,
+        copier: &mut Copier,
+        put: impl FnMut(Noted<'_>),
+    ) {
+        let Some(slot) = self.slot_of(key, self.index.hash(&Key::new(key))) else { return };
+        let record = self.log.record(slot.location());
+        if !self.is_worth_saving(record) || is_planted!(self, StructureNotMoved) {
+            return;
+        }
+        // The start has spilled values without a journal, and a structure loses the name of its copy on flash.
+        let is_unnamed = matches!(form, Form::Any) && record.typing().kind != Kind::STRING;
+        if self.is_logged_in_parts(slot.location()) {
+            let name = self.log.copy_name(slot.location());
+            if name == Some(copy) || (is_unnamed && name == Some(Version::NONE)) {
+                copier.push(key);
+            }
+        } else if self.is_buffered_collection(record) || (is_unnamed && self.is_on_flash(record)) {
+            self.log_record(record, unhashed(key), self.uses_of(slot), put);
         }
     }
 
@@ -112,10 +129,11 @@ impl Pass {
                 return;
             }
             let is_lent = replica.typing.kind != Kind::STRING && replica.value.is_empty();
-            let cold = Some(engine.log.record(slot.location())).filter(|record| !replica.tombstone && record.stub().is_some());
-            match cold {
-                _ if is_lent || matches!(replica.value, Value::Large(_)) => copier.push(replica.key.bytes),
-                _ if replica.version > self.version_max => {}
+            let record = engine.log.record(slot.location());
+            let is_cold = if copier.target == Target::Log { engine.is_on_flash(record) } else { record.stub().is_some() };
+            match Some(record).filter(|_| is_cold && !replica.tombstone) {
+                None if is_lent || matches!(replica.value, Value::Large(_)) => copier.push(replica.key.bytes),
+                _ if replica.version > self.version_max && !engine.is_buffered_collection(record) => {}
                 Some(_) if copier.target == Target::Snapshot => copier.cold.push(replica.key.bytes),
                 Some(record) => {
                     bytes += replica.key.bytes.len() + engine.logged_bytes(record);
@@ -166,7 +184,7 @@ impl Pour {
             Some((id, offset)) => self.pour_segment(engine, (id, offset), copier, put),
             None => {
                 // A successor with less memory evicts the items that it has read first.
-                let id = [Queue::KeptCold, Queue::Kept, Queue::Cold, Queue::Small, Queue::Main]
+                let id = [Queue::KeptCold, Queue::Kept, Queue::Cold, Queue::Resident, Queue::Small, Queue::Main]
                     .into_iter()
                     .find_map(|queue| engine.log.oldest(queue))?;
                 match engine.log.extent(id).value_record() {
@@ -227,7 +245,7 @@ impl Pour {
         let Some(place) = engine.place_of(location, hash) else { return 0 };
         let record = engine.log.record(location);
         if engine.is_worth_saving(record) && self.copied != Some(location) {
-            if !(record.is_extended() && engine.log.is_large(location)) {
+            if !(record.is_extended() && engine.is_logged_in_parts(location)) {
                 engine.save_record(record, unhashed(record.key()), engine.uses_of(engine.index.slot(place)), put);
             } else if !engine.log.lacks_large(location) {
                 self.copied = Some(location);

@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use super::entries::{Copied, Step, What};
+use super::entries::{Copied, Step, What, unhashed};
 use super::stubs::ColdKeys;
 use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Value};
@@ -77,9 +77,12 @@ impl Copier {
                 return None;
             }
             bytes += engine.replica_at(location).value.len().min(PART_BYTES);
-            if self.target == Target::Snapshot && engine.log.record(location).stub().is_some() {
-                // Another value has replaced the structure, and has left memory since.
+            let record = engine.log.record(location);
+            if self.target == Target::Snapshot && record.stub().is_some() {
+                // The structure, or a value that has replaced it, has left memory since.
                 self.cold.push(key);
+            } else if engine.is_buffered_collection(record) {
+                engine.log_record(record, unhashed(key), 0, put);
             } else if !engine.continue_copy(self.target, location, hash, put) {
                 return Some(bytes);
             }

@@ -184,7 +184,7 @@ impl Engine {
                 // Draining would gain nothing: its records are evicted with their long values.
                 None if extent.is_of_heads() && is_sealed && !queue.is_cold() => self.log.pass(id, queue.warm()),
                 None if is_sealed && self.spills_from(queue) && self.holds_nothing_to_spill(id) => {
-                    self.log.pass(id, queue.cold())
+                    self.log.pass(id, queue.resident())
                 }
                 None => {
                     self.start(id, Reason::Eviction);
@@ -218,8 +218,8 @@ impl Engine {
         if let Some(queue) = self.laps.catching_up.or((supply == Supply::Kept).then_some(Queue::Kept)) {
             return self.log.oldest(queue);
         }
-        let cold = self.log.oldest(Queue::Cold).filter(|_| !self.options.eviction_disabled);
-        if cold.is_some() && self.is_cold_queue_over() {
+        let cold = self.cold_victim();
+        if cold.is_some() && self.are_cold_queues_over() {
             return cold;
         }
         let (small, main) = (self.log.oldest(Queue::Small), self.log.oldest(Queue::Main));
@@ -228,7 +228,7 @@ impl Engine {
         if is_small_short || main.map(age_of) > small.map(age_of) { main.or(small) } else { small }.or(cold)
     }
 
-    /// Whether the unused items of a queue go to the flash tier or to the cold queue, instead of being evicted.
+    /// Whether the unused items of a queue go to the flash tier or to the resident queue, instead of being evicted.
     #[inline]
     fn spills_from(&self, queue: Queue) -> bool {
         self.has_flash() && !queue.is_cold()
@@ -277,7 +277,7 @@ impl Engine {
         } else if self.can_spill(self.log.record(found.location)) {
             return self.spill_or_evict(found, hash);
         } else {
-            self.log.pass(id, queue.cold());
+            self.log.pass(id, queue.resident());
             return false;
         }
         true
@@ -327,6 +327,7 @@ impl Engine {
     /// Removes an item with this hash, and leaves `ghost` if one is given.
     pub(super) fn remove_as(&mut self, found: Found, hash: u64, ghost: Option<Ghost>) {
         self.unschedule_fields(found.location);
+        self.end_backing(found.location);
         let record = self.log.record(found.location);
         self.counts.remove(record, hash);
         if record.is_tombstone() {
@@ -446,7 +447,7 @@ impl Engine {
             return self.spill_or_evict(found, hash);
         }
         // A head follows its long value, so that a queue without values to spill becomes empty.
-        let target = if is_head && !self.queue_of(found.location).is_cold() { queue.warm() } else { queue.cold() };
+        let target = if is_head && !self.queue_of(found.location).is_cold() { queue.warm() } else { queue.resident() };
         if self.relocate(found, target, group, 0) || (self.lease_beyond_limit() && self.relocate(found, target, group, 0)) {
             return true;
         }

@@ -1,4 +1,4 @@
-//! Brings cold values into the read table for the commands that need their bytes, and returns hot ones to memory.
+//! Brings cold values into the read table for the commands that need their bytes.
 //!
 //! ```text
 //!   fetch:  the table or a write buffer has it --> ready        otherwise a read begins, and the command is `Busy` until it ends
@@ -7,20 +7,21 @@
 //!   the disk is hung:  the same for `fetch`, but background work waits and `load` fails: neither evicts
 //! ```
 //!
-//! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`).
+//! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`),
+//! the return to memory (`promotion`).
 
 use super::ask::Urgency;
 use super::mistakes::FlashMistake;
 use super::reads::{Read, Sequel};
 use super::stub::{Address, Stub};
 use super::{Finished, Flash, UNREADABLE};
-use crate::command::{Error, Replica, Value};
+use crate::command::{Error, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
 use crate::engine::store::item::Record;
 use crate::engine::store::segment::{Location, Log};
 use crate::engine::store::write::{Source, Write};
-use crate::key::{Key, KeyBuffer};
+use crate::key::Key;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -238,42 +239,6 @@ impl Engine {
         self.flash.iter_mut().for_each(|flash| flash.reads.sweep(now));
         self.check_cold_waiters(now);
     }
-
-    /// Returns a value to memory, unless its key was written meanwhile. `None` if it stays cold.
-    fn promote_value(&mut self, hash: u64, address: Address, now: Timestamp) -> Option<()> {
-        let value = self.flash.as_ref()?.reads.get(address)?.value()?.to_vec();
-        self.bring_back(hash, address, &value, now)
-    }
-
-    /// Works like `promote_value`, with the bytes of the value.
-    pub(super) fn bring_back(&mut self, hash: u64, address: Address, value: &[u8], now: Timestamp) -> Option<()> {
-        // The log gets the value again, because its place on flash is given up.
-        self.may_write().ok()?;
-        let (mut key, refused_count) = (KeyBuffer::new(), self.statistics.out_of_memory);
-        for _ in 0..PROMOTION_TRIES_MAX {
-            let found = self.find_address(hash, address)?;
-            let record = self.log.record(found.location);
-            key.clear();
-            key.try_extend_from_slice(record.key()).ok()?;
-            let source = Source::New(Value::Bytes(value));
-            let replica = Replica { value: Value::EMPTY, ..self.replica_at(found.location) };
-            let write = Write::new(&key, hash, Some(found), source).like(&replica);
-            let written = self.write_again(&write, now);
-            // No client was refused.
-            self.statistics.out_of_memory = refused_count;
-            match written {
-                Ok(target) => {
-                    self.replace_record(found, target);
-                    self.note_new_form(target, hash);
-                    self.flash.as_mut()?.statistics.promoted_count += 1;
-                    return Some(());
-                }
-                Err(Refusal::Again) => {}
-                Err(_) => break,
-            }
-        }
-        None
-    }
 }
 
 /// Implements `Engine::value`, for callers that borrow other fields of the engine.
@@ -291,6 +256,3 @@ pub(super) struct ColdItem {
     pub hash: u64,
     pub stub: Stub,
 }
-
-/// A promotion frees memory once or twice, and otherwise leaves the value cold.
-const PROMOTION_TRIES_MAX: usize = 3;

@@ -12,7 +12,9 @@
 
 use std::collections::HashMap;
 
+use super::Flash;
 use super::ask::Urgency;
+use super::backing::Release;
 use super::reads::Sequel;
 use super::regions::{Lane, Victim};
 use super::spill::Hindrance;
@@ -30,6 +32,8 @@ pub(super) struct Scan {
     round: u32,
     /// The victims in which this shard has had values, by region.
     victims: HashMap<u32, Victim, ahash::RandomState>,
+    /// Each pass first releases the backings in the victims.
+    backings: Release,
     /// The extent that is being scanned, its `birth`, and the offset of its next record.
     extent: usize,
     birth: u32,
@@ -72,6 +76,11 @@ impl Engine {
         if scan.victims.is_empty() {
             return false;
         }
+        if let release @ (Release::NotBegun | Release::At(_)) = scan.backings {
+            let release = self.release_backings(release, is_in_victim);
+            self.flash.iter_mut().for_each(|flash| flash.scan.backings = release);
+            return matches!(release, Release::Done) || self.may_write().is_ok();
+        }
         if scan.extent < self.log.extents_end() {
             return self.scan_slice(now);
         }
@@ -79,6 +88,7 @@ impl Engine {
             return false;
         }
         (scan.extent, scan.offset, scan.passes_count) = (0, 0, scan.passes_count + 1);
+        scan.backings = Release::NotBegun;
         if scan.passes_count >= PASSES_MAX {
             scan.victims.drain().for_each(|(region, _)| regions.spare(region, now));
         }
@@ -163,6 +173,11 @@ impl Engine {
         }
         true
     }
+}
+
+/// Whether a value lies in a region that this shard is emptying.
+pub(super) fn is_in_victim(flash: &Flash, stub: &Stub) -> bool {
+    flash.holdings.regions.region_of(stub).is_some_and(|region| flash.scan.victims.contains_key(&region))
 }
 
 /// Records that one tick examines: about ten microseconds. A value in a victim counts as `RECORDS_PER_VALUE`.

@@ -104,13 +104,23 @@ impl Holdings {
     pub fn add(&mut self, stub: &Stub, key: &[u8]) {
         self.values_count += 1;
         self.values_counts[usize::from(database_of(key).0)] += 1;
-        self.count(stub, stub.stored_bytes as i32);
+        self.regions.note_length(stub.value_bytes);
+        self.add_bytes(stub);
     }
 
     /// Counts a stub that leaves the record of this key.
     pub fn remove(&mut self, stub: &Stub, key: &[u8]) {
         self.values_count -= 1;
         self.values_counts[usize::from(database_of(key).0)] -= 1;
+        self.remove_bytes(stub);
+    }
+
+    /// Counts the bytes of a value as live.
+    pub fn add_bytes(&mut self, stub: &Stub) {
+        self.count(stub, stub.stored_bytes as i32);
+    }
+
+    pub fn remove_bytes(&mut self, stub: &Stub) {
         self.count(stub, -(stub.stored_bytes as i32));
     }
 
@@ -138,8 +148,16 @@ impl Holdings {
 
     /// Whether the values that may not be evicted fill their part of the files.
     pub fn is_kept_full(&self) -> bool {
-        let bytes = self.regions.kept_bytes().saturating_sub(self.published_kept_bytes) + self.kept_bytes;
-        bytes >= self.regions.kept_bytes_max()
+        self.node_kept_bytes() >= self.regions.kept_bytes_max()
+    }
+
+    /// Whether those values fill seven eighths of their part, which is below the alert for a full store.
+    pub fn is_kept_tight(&self) -> bool {
+        self.node_kept_bytes() >= self.regions.kept_bytes_max() / 8 * 7
+    }
+
+    fn node_kept_bytes(&self) -> u64 {
+        self.regions.kept_bytes().saturating_sub(self.published_kept_bytes) + self.kept_bytes
     }
 
     pub fn publish(&mut self) {
@@ -161,7 +179,6 @@ impl Holdings {
             live_bytes[region] += stub.stored_bytes;
         }
         assert!(self.holdings.iter().map(|holding| holding.live_bytes).eq(live_bytes), "the regions are out of balance");
-        assert_eq!(self.values_count, stubs.len() as u64);
         stubs.sort_unstable_by_key(|stub| stub.address);
         for pair in stubs.windows(2).filter(|pair| pair[0].address.file() == pair[1].address.file()) {
             assert!(pair[0].address.offset() + u64::from(pair[0].stored_bytes) <= pair[1].address.offset(), "values overlap");

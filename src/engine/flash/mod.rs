@@ -8,12 +8,13 @@
 //!
 //! A *stub* stands in a record in the place of its value. Everything but the bytes of the value stays in memory, so only a command
 //! that shows or changes them reads the disk. The files hold nothing but values; the stubs say which of their bytes are live.
+//! A long collection spills in its packed form.
 //!
 //! Rule 1: `Engine::value` gives the bytes of a stub while the read table has them, and otherwise `Value::Dropped` with their length.
 //! Code that needs the bytes first calls `fetch`, which may answer "wait", or `load`, which blocks the core.
 //! Rule 2: bytes from a file count only if they match the stub's checksum.
 //! Rule 3: a write buffer is kept, and serves reads, until its write has succeeded.
-//! Rule 4: a region is reused only when no stub, no I/O and no durable record of the log points into it.
+//! Rule 4: a region is reused only when no stub, no backing, no I/O and no durable record of the log points into it.
 //!
 //! | module | job |
 //! |---|---|
@@ -21,9 +22,11 @@
 //! | `regions`, `holdings` | the node's regions and its choice of victims; this shard's live bytes in them |
 //! | `writes`, `reads` | write buffers; the read table |
 //! | `spill`, `cleaning` | values leave memory; victim regions are emptied |
+//! | `promotion`, `backing` | values return to memory, and keep their copies on flash |
 //! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
 //! | `replication` | cold values for other nodes |
 //! | `ahead` | cold values for requests that wait behind others |
+//! | `damage` | values that do not match their checksums |
 //! | `durable` | when a stub may stand in the log |
 //! | `statistics`, `simulated`, `mistakes` | counts; a device and injected faults for tests |
 //!
@@ -41,12 +44,15 @@ use crate::time::Timestamp;
 mod access;
 mod ahead;
 mod ask;
+mod backing;
 mod calls;
 mod cleaning;
+mod damage;
 mod deferred;
 mod durable;
 mod holdings;
 mod mistakes;
+mod promotion;
 mod reads;
 mod regions;
 mod replication;
@@ -60,6 +66,7 @@ mod writes;
 pub(crate) use self::access::Fetch;
 pub(super) use self::access::value_of;
 pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished, Urgency};
+use self::backing::{Backings, Release};
 pub(crate) use self::calls::needs_copies;
 use self::cleaning::Scan;
 use self::deferred::Deferral;
@@ -94,6 +101,9 @@ pub(super) struct Flash {
     writes: Writes,
     reads: Reads,
     scan: Scan,
+    backings: Backings,
+    /// The walk that releases all backings while the files are nearly full.
+    yielding: Release,
     deferral: Deferral,
     unwritten: Vec<durable::Unwritten>,
     /// The caller cannot be retried, so all I/O is done at once by `device`.
@@ -127,7 +137,7 @@ impl Flash {
         if FlashMistake::BufferNotCharged.is_planted() {
             return;
         }
-        let bytes = self.writes.memory_bytes() + self.reads.memory_bytes();
+        let bytes = self.writes.memory_bytes() + self.reads.memory_bytes() + self.backings.memory_bytes();
         match std::mem::replace(&mut self.charged_bytes, bytes) {
             before if before < bytes => self.arena.charge_used(bytes - before),
             before if before > bytes => self.arena.discharge(before - bytes),
@@ -155,6 +165,8 @@ impl Engine {
             reads: Reads::new(share_bytes),
             holdings: Holdings::new(regions),
             scan: Scan::default(),
+            backings: Backings::default(),
+            yielding: Release::default(),
             deferral: Deferral::default(),
             unwritten: Vec::new(),
             is_blocking: false,
@@ -175,6 +187,12 @@ impl Engine {
     #[inline]
     pub(crate) fn has_flash(&self) -> bool {
         self.flash.is_some()
+    }
+
+    /// The length of the longest value that has been on flash on any core since the start; 0 without a tier.
+    #[inline]
+    pub(crate) fn longest_cold_bytes(&self) -> usize {
+        self.flash.as_ref().map_or(0, |flash| flash.holdings.regions.longest_bytes())
     }
 
     /// Returns the next I/O request. The caller must pass each one to `handle_flash`.
@@ -257,7 +275,7 @@ impl Engine {
         self.is_device_stalled();
         self.flash.iter_mut().for_each(|flash| flash.pass_time(now));
         self.finish_reads(now);
-        let has_more = self.clean_flash(now);
+        let has_more = self.clean_flash(now) | self.yield_backings();
         self.release_regions();
         let Some(flash) = self.flash.as_deref_mut() else { return false };
         flash.writes.refill_budget(now);
@@ -269,7 +287,7 @@ impl Engine {
         has_more
     }
 
-    /// Checks the balance: each region's live bytes are the lengths of the stubs that point into it. For tests: O(items).
+    /// Checks the balance: each region's live bytes are the lengths of the stubs and backings in it. For tests: O(items).
     pub(in crate::engine) fn verify_flash(&self) {
         let Some(flash) = &self.flash else { return };
         let (mut stubs, mut counts) = (Vec::new(), [0; 256]);
@@ -282,6 +300,8 @@ impl Engine {
                 stubs.extend(stub);
             });
         }
+        assert_eq!(flash.holdings.values_count, stubs.len() as u64, "the regions are out of balance");
+        stubs.extend(flash.backings.stubs());
         flash.holdings.verify(&mut stubs);
         assert_eq!(*flash.holdings.values_counts, counts);
     }

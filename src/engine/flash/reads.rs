@@ -57,6 +57,10 @@ pub(super) struct Read {
     pub held_at: Option<Timestamp>,
     /// A command on several keys holds it, so the command of one key does not end the hold.
     pub is_shared: bool,
+    /// The bytes have come from another node, because the disk has failed to give them.
+    pub is_supplied: bool,
+    /// A command has built a structure from the value.
+    pub was_grown: bool,
     pub waiters: VecDeque<ColdRead>,
     pub sequel: Option<Sequel>,
 }
@@ -64,8 +68,14 @@ pub(super) struct Read {
 enum State {
     Queued,
     Asked,
-    Ready { blocks: Blocks, range: Range<usize> },
+    Ready {
+        blocks: Blocks,
+        range: Range<usize>,
+    },
+    /// The disk has reported an error.
     Failed,
+    /// The bytes do not match their checksum.
+    Damaged,
     TimedOut,
 }
 
@@ -85,7 +95,11 @@ impl Read {
     }
 
     pub fn has_failed(&self) -> bool {
-        matches!(self.state, State::Failed | State::TimedOut)
+        matches!(self.state, State::Failed | State::Damaged | State::TimedOut)
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        matches!(self.state, State::Damaged)
     }
 
     /// Whether it has failed only because the disk is hung, which says nothing about the value.
@@ -190,7 +204,19 @@ impl Reads {
                 State::Queued
             };
             let waiters = self.spare_waiters.pop().unwrap_or_default();
-            Read { stub, state, since: now, asked_count: 0, held_at: None, is_shared: false, waiters, sequel: None }
+            let (is_shared, is_supplied, was_grown) = (false, false, false);
+            Read {
+                stub,
+                state,
+                since: now,
+                asked_count: 0,
+                held_at: None,
+                is_shared,
+                is_supplied,
+                was_grown,
+                waiters,
+                sequel: None,
+            }
         })
     }
 
@@ -201,6 +227,7 @@ impl Reads {
         let read = self.begin(stub, None, Urgency::Client, now);
         let had_ended = read.has_ended();
         (read.state, read.held_at) = (State::Ready { blocks, range: 0..value.len() }, Some(now));
+        read.is_supplied = true;
         if !had_ended {
             self.ended.push(stub.address);
             self.due.push_back(stub.address);
@@ -372,11 +399,11 @@ fn unpack(stub: &Stub, mut blocks: Blocks, start: usize) -> State {
     let mut range = start..start + stub.stored_bytes as usize;
     if stub.is_compressed() {
         let mut plain = Blocks::zeroed(stub.value_bytes as usize);
-        let Ok(bytes) = lz4_flex::block::decompress_into(&blocks[range], &mut plain) else { return State::Failed };
+        let Ok(bytes) = lz4_flex::block::decompress_into(&blocks[range], &mut plain) else { return State::Damaged };
         (blocks, range) = (plain, 0..bytes);
     }
     let is_sound = stub.matches(&blocks[range.clone()]) || FlashMistake::ChecksumIgnored.is_planted();
-    if is_sound { State::Ready { blocks, range } } else { State::Failed }
+    if is_sound { State::Ready { blocks, range } } else { State::Damaged }
 }
 
 /// Reads in flight at once.

@@ -38,6 +38,8 @@ pub(crate) struct Regions {
     kept_bytes: AtomicU64,
     /// The bytes by which compression has shortened the live values.
     saved_bytes: AtomicU64,
+    /// The length of the longest value that has been on flash since the start.
+    longest_bytes: AtomicU32,
     free_count: AtomicU32,
     /// Counts the regions that were freed, and wraps.
     freed_count: AtomicU32,
@@ -127,6 +129,16 @@ impl Regions {
         8 * (u64::from(cores) + 1)
     }
 
+    pub(super) fn longest_bytes(&self) -> usize {
+        self.longest_bytes.load(Relaxed) as usize
+    }
+
+    pub(super) fn note_length(&self, value_bytes: u32) {
+        if value_bytes > self.longest_bytes.load(Relaxed) {
+            self.longest_bytes.fetch_max(value_bytes, Relaxed);
+        }
+    }
+
     /// Divides files of these sizes. No region is free until `open`.
     pub fn new(files_bytes: &[u64], region_bytes: u64, cores: u16) -> Self {
         let ends = files_bytes.iter().scan(0, |count, bytes| {
@@ -142,6 +154,7 @@ impl Regions {
             live_bytes: (0..count).map(|_| AtomicU32::new(0)).collect(),
             kept_bytes: AtomicU64::new(0),
             saved_bytes: AtomicU64::new(0),
+            longest_bytes: AtomicU32::new(0),
             free_count: AtomicU32::new(0),
             freed_count: AtomicU32::new(0),
             round: AtomicU32::new(0),

@@ -4,6 +4,7 @@
 
 use super::access::Fetch;
 use super::ask::Urgency;
+use super::promotion::Promotion;
 use super::reads::Read;
 use crate::call::Kind;
 use crate::command::Replica;
@@ -85,9 +86,8 @@ impl Engine {
             return false;
         }
         // The attempt may have moved or removed the stub, whose region could then be reused under its entry.
-        if self.bring_back(item.hash, item.stub.address, &value, now).is_none()
-            && self.find_address(item.hash, item.stub.address).is_some()
-        {
+        let promotion = Promotion { hash: item.hash, address: item.stub.address, is_copy_sound: false };
+        if self.bring_back(promotion, &value, now).is_none() && self.find_address(item.hash, item.stub.address).is_some() {
             self.flash.iter_mut().for_each(|flash| flash.reads.supply(item.stub, &value, now));
         }
         true

@@ -1,7 +1,7 @@
 //! Moves values from memory to the flash tier, as the third outcome of eviction.
 //!
 //! ```text
-//!   a record of a drained segment:   used --> stays     long enough --> spilled     too short --> the cold queue, as it is
+//!   a record of a drained segment:   used --> stays     long enough --> spilled     too short --> the resident queue, as it is
 //!                                                          '-- the tier cannot take it: evicted, or it stays if it is precious
 //! ```
 //!
@@ -9,7 +9,8 @@
 //! waits while the write buffers are in flight. Items of `keep` databases, and all under `-M`, are *precious*: they are drained
 //! only to be spilled, and when the tier is full they stay, so that writes are refused as on a node without flash.
 //!
-//! The cold queue holds stubs and the items that cannot spill. A cache evicts from it while it takes three quarters of the memory.
+//! The cold queue holds stubs, and the resident queue the items that cannot spill. While both take three quarters of the memory, a
+//! cache evicts from the longer one: a stub frees little memory, and loses a whole value.
 //!
 //! Lives here: these decisions, and the exchange of a value for its stub. Not here: the order of victims (`eviction`), buffers (`writes`).
 
@@ -18,7 +19,7 @@ use super::regions::Lane;
 use super::stub::Stub;
 use super::writes::{Appending, NoRegion};
 use super::{Flash, HUNG_MS, UNWRITABLE};
-use crate::call::Kind;
+use crate::call::{Kind, Large};
 use crate::command::{Error, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
@@ -28,6 +29,7 @@ use crate::engine::store::item::{self, Record, Shape};
 use crate::engine::store::segment::{Location, Queue};
 use crate::engine::store::write::Write;
 use crate::key::{KeyBuffer, losers};
+use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -113,13 +115,30 @@ impl Engine {
         queue.is_kept() || self.options.eviction_disabled
     }
 
-    /// Whether a cache should evict from the cold queue, which otherwise would leave no memory for hot values.
-    pub(in crate::engine) fn is_cold_queue_over(&self) -> bool {
-        let cold_bytes = self.log.queue_bytes(Queue::Cold);
-        cold_bytes > 0 && (cold_bytes + self.index.bytes() - self.kept_index_bytes()) / COLD_QUARTERS > self.held_bytes() / 4
+    /// Whether a cache should evict stubs or items that cannot spill, which otherwise would leave no memory for hot values.
+    pub(in crate::engine) fn are_cold_queues_over(&self) -> bool {
+        let bytes = self.log.queue_bytes(Queue::Cold) + self.log.queue_bytes(Queue::Resident);
+        bytes > 0 && (bytes + self.cache_index_bytes()) / COLD_QUARTERS > self.held_bytes() / 4
     }
 
-    /// Whether a segment has only records that cannot spill, so that it can join the cold queue without a copy.
+    /// The next victim among stubs and items that cannot spill.
+    pub(in crate::engine) fn cold_victim(&self) -> Option<u32> {
+        let (cold_bytes, resident_bytes) = (self.log.queue_bytes(Queue::Cold), self.log.queue_bytes(Queue::Resident));
+        if cold_bytes + resident_bytes == 0 || self.options.eviction_disabled {
+            return None;
+        }
+        // Buffers may take all other memory for a moment. Evicting a few stubs for them would empty the files for nothing.
+        let own_bytes =
+            self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()) / usize::from(self.options.cores.max(1));
+        let are_stubs_few = cold_bytes + self.cache_index_bytes() < own_bytes / SPARED_STUBS_PART;
+        self.log.oldest(if are_stubs_few || resident_bytes > cold_bytes { Queue::Resident } else { Queue::Cold })
+    }
+
+    fn cache_index_bytes(&self) -> usize {
+        self.index.bytes() - self.kept_index_bytes()
+    }
+
+    /// Whether a segment has only records that cannot spill, so that it can join the resident queue without a copy.
     pub(in crate::engine) fn holds_nothing_to_spill(&self, id: u32) -> bool {
         let mut offset = 0;
         while let Some((location, next)) = self.log.next_record(id, offset) {
@@ -137,11 +156,22 @@ impl Engine {
         let Some(flash) = &self.flash else { return false };
         let value = self.log.value(record);
         // Background work reads the deadlines in an expiring hash, the values that go to an upstream, and the losers of conflicts.
-        !matches!(value, Value::Large(_) | Value::Dropped { .. })
+        !matches!(value, Value::Dropped { .. })
+            && !matches!(value, Value::Large(large) if !self.can_pack(record.typing().kind, large))
             && (flash.options.value_bytes_min.max(1)..=flash.holdings.regions.value_bytes_max()).contains(&value.len())
             && record.typing().kind != Kind::EXPIRING_HASH
             && !self.is_saved(record.key())
             && !losers::is_key(record.key())
+    }
+
+    /// Whether a structure may lie on flash in its packed form. That form must do wherever an item does, under any name, and the
+    /// structure that a write builds from it must stay within the bound of collections.
+    fn can_pack(&self, kind: Kind, large: &dyn Large) -> bool {
+        let item_bytes = limits::item_total_bytes(limits::ITEM_KEY_BYTES_MAX, large.packed_bytes());
+        matches!(kind, Kind::HASH | Kind::LIST | Kind::SET | Kind::ZSET)
+            && item_bytes <= self.options.item_bytes_max as usize
+            && large.packed_bytes() <= limits::SPILLED_COLLECTION_BYTES_MAX
+            && large.footprint_bytes() <= self.collection_bytes_max(kind) / 4 * 3
     }
 
     /// Spills a value of which `can_spill` holds, or evicts its item if the tier is hindered. False if it is precious and stays.
@@ -181,6 +211,14 @@ impl Engine {
     }
 
     fn spill(&mut self, found: Found, is_precious: bool) -> Result<(), Hindrance> {
+        if let Some(stub) = self.backing_of(self.log.record(found.location)) {
+            if !self.make_stub_room(found.location) {
+                return Err(Hindrance::Memory);
+            }
+            // The log has this stub already.
+            self.replace_with_stub(found, stub);
+            return Ok(());
+        }
         // A drain that has begun does not wait: it takes at most a segment of buffers more.
         if let Readiness::Hindered(hindrance) = self.readiness_now(is_precious) {
             return Err(hindrance);
@@ -198,7 +236,9 @@ impl Engine {
         let stub = flash.writes.append(value, appending, &mut flash.holdings).map_err(|NoRegion| Hindrance::DiskFull)?;
         flash.statistics.spilled_count += 1;
         flash.statistics.spilled_bytes += u64::from(stub.value_bytes);
-        self.exchange_for_stub(found, stub);
+        let copy = self.log.copy_name(found.location);
+        let target = self.exchange_for_stub(found, stub);
+        copy.into_iter().for_each(|copy| self.note_spilled_structure(target, copy));
         Ok(())
     }
 
@@ -209,8 +249,15 @@ impl Engine {
         self.log.has_room(queue, group, bytes, 0) || self.lease_beyond_limit()
     }
 
+    /// Works like `replace_with_stub` for a value that has just been copied to a write buffer.
+    pub(super) fn exchange_for_stub(&mut self, found: Found, stub: Stub) -> Location {
+        let target = self.replace_with_stub(found, stub);
+        self.note_buffered(target, stub);
+        target
+    }
+
     /// Gives an item a record with this stub, and frees its old value. Nothing that a client can see changes.
-    pub(super) fn exchange_for_stub(&mut self, found: Found, stub: Stub) {
+    fn replace_with_stub(&mut self, found: Found, stub: Stub) -> Location {
         let (record, payload) = (self.log.record(found.location), stub.encode());
         let (queue, group) = (self.queue_of(found.location).cold(), self.log.extent(self.log.extent_of(found.location)).group);
         let shape = Shape { value_bytes: payload.len(), extended: true, ..record.exact_shape() };
@@ -222,8 +269,9 @@ impl Engine {
         shape.write(room, &key, stamp);
         room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
         self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub, &key));
+        self.end_backing(found.location);
         self.replace_record(found, target);
-        self.note_buffered(target, stub);
+        target
     }
 
     /// Points the index at a new record of the same item, which takes over the time of its last use.
@@ -307,8 +355,10 @@ fn lane_of(is_precious: bool) -> Lane {
 
 /// A cache evicts instead of waiting longer than this for one write or for a free region, in milliseconds.
 const CACHE_PATIENCE_MS: u64 = 500;
-/// Quarters of a shard's memory that the cold queue and the index may take.
+/// Quarters of a shard's memory that the cold queue, the resident queue and the index may take.
 const COLD_QUARTERS: usize = 3;
+/// Stubs are not evicted for memory while they and the index take less than one part in this many of a shard's share.
+const SPARED_STUBS_PART: usize = 4;
 /// The longest stub, with the padding of its record.
 const STUB_BYTES_MAX: usize = 20;
 #[cfg(feature = "planted_faults")]

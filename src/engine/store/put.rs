@@ -294,6 +294,7 @@ impl Engine {
             self.schedule_fields(target, write.hash);
         }
         if let Some(found) = write.found {
+            self.end_backing(found.location);
             let record = self.log.record(found.location);
             self.counts.replace(record, write);
             if record.is_extended() {
@@ -362,6 +363,7 @@ impl Engine {
         self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));
         self.statistics.items_total += 1;
         self.note_record(found.location, write.hash);
+        self.end_backing(found.location);
         if write.typing.kind == Kind::EXPIRING_HASH {
             self.schedule_fields(found.location, write.hash);
         }
@@ -418,7 +420,7 @@ impl Engine {
         }
         match write.found.filter(|_| !write.tombstone || !self.keeps) {
             Some(found) => match self.log.extent(self.log.extent_of(found.location)).queue {
-                Queue::Cold => Queue::Small,
+                Queue::Cold | Queue::Resident => Queue::Small,
                 queue => queue,
             },
             None => {

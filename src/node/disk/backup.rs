@@ -173,6 +173,7 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
         (None, Some(snapshot)) if !copies_log(keeper) && state.cold_reason.is_none() => {
             manifest.files.extend((0..snapshot.layout.cores).map(|core| (snapshot.path(path, core), u64::MAX)));
             manifest.state.snapshot = Some(snapshot);
+            manifest.gap.clone_from(&keeper.saving.damage);
             Ok(Vec::new())
         }
         _ => Err(CHANGING.into()),

@@ -84,8 +84,8 @@ pub(super) fn load<S: Source>(
         log::warn!("up to {count} items whose values were on flash are dropped: {loss}");
     }
     if recovered.damaged_bytes > 0 {
-        let cut_keys =
-            name_cut_keys(&loads).inspect(|keys| log::error!("these keys have lost all changes after the damage: {keys}"));
+        let cut_keys = name_keys(loads.iter().flat_map(|load| &load.loaded.cut_keys))
+            .inspect(|keys| log::error!("these keys have lost all changes after the damage: {keys}"));
         let also = cut_keys.map(|keys| format!(", and later changes of {keys} build on them")).unwrap_or_default();
         check_loss(keeper, &format!("{} bytes of the saved items are damaged{also}", recovered.damaged_bytes))?;
     }
@@ -171,11 +171,10 @@ fn progress(loading: &Loading) -> String {
     format!("loading: {read} of {total}, {} items", units::grouped(loading.items))
 }
 
-/// The first keys whose changes built on a damaged record, as a part of a sentence.
-fn name_cut_keys(loads: &[CoreLoad]) -> Option<String> {
-    let mut keys = loads.iter().flat_map(|load| &load.loaded.cut_keys);
+/// The first of some stored keys, as a part of a sentence. `None` if there are none.
+pub(in crate::node) fn name_keys(mut keys: impl Iterator<Item = impl AsRef<[u8]>>) -> Option<String> {
     let names: Vec<String> =
-        keys.by_ref().take(NAMED_KEYS_MAX).map(|key| format!("'{}'", printable(key::database_of(key).1))).collect();
+        keys.by_ref().take(NAMED_KEYS_MAX).map(|key| format!("'{}'", printable(key::database_of(key.as_ref()).1))).collect();
     let more = if keys.next().is_some() { " and more" } else { "" };
     (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
 }

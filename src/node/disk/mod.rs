@@ -34,6 +34,7 @@ use crossbeam_channel::{Sender, bounded};
 
 use self::keeper::Task;
 pub use self::keeper::{Keeper, Running};
+pub(super) use self::loading::name_keys;
 pub use self::logging::sync_cores;
 pub use self::recovery::{check, recover};
 pub use self::stage::Stage;

@@ -149,6 +149,7 @@ fn load_folder(keeper: &mut Keeper, stage: &Stage) -> Result<Vec<CoreLoad>, Stri
             let log = log.cut_at_epoch(&path);
             let read = log.clone();
             let loads = loading::load(keeper, stage, &log.layout, move |core| read.open(&path, core))?;
+            tier::check_newest(keeper, stage)?;
             // A full disk does not stop the start.
             _ = keeper.commit(|state| state.log = Some(log));
             Ok(loads)

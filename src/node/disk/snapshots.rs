@@ -11,11 +11,13 @@ use crossbeam_channel::bounded;
 
 use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
+use super::loading::name_keys;
 use super::state::{Snapshot, State};
 use super::{Refused, STOPPING, SavePoint, Stage, voter};
 use crate::disk::{Fault, SnapshotWriter};
 use crate::node::ring::members;
 use crate::runtime::core::Core;
+use crate::runtime::core::disk::DamagedKeys;
 use crate::runtime::os::clock::unix_ms;
 
 /// The keeper's knowledge of snapshots.
@@ -27,13 +29,17 @@ pub(super) struct Saving {
     queued: Option<Done>,
     saved_at: Instant,
     failed_at: Option<Instant>,
+    /// The sentence on the damaged values that the last snapshot lacks.
+    pub damage: Option<String>,
 }
 
 struct Attempt {
     plan: SnapshotPlan,
     /// Of the cores that have finished.
-    results: Vec<Result<(), String>>,
+    results: Vec<Result<DamagedKeys, String>>,
     changes_count: u64,
+    /// `done` gets an error if the snapshot lacks damaged values, although it counts.
+    tells_damage: bool,
     done: Done,
 }
 
@@ -46,7 +52,7 @@ struct SnapshotPlan {
 
 impl Saving {
     pub fn new(is_on: bool) -> Self {
-        Self { is_on, running: None, queued: None, saved_at: Instant::now(), failed_at: None }
+        Self { is_on, running: None, queued: None, saved_at: Instant::now(), failed_at: None, damage: None }
     }
 
     pub fn growing(&self) -> Option<&Snapshot> {
@@ -61,12 +67,12 @@ impl Saving {
 }
 
 impl SnapshotPlan {
-    fn start(&self, core: &mut Core, done: impl FnOnce(Result<(), String>) + 'static) {
+    fn start(&self, core: &mut Core, done: impl FnOnce(Result<DamagedKeys, String>) + 'static) {
         let index = core.context.shard.id.0;
         let origin = self.snapshot.layout.origin(self.snapshot.number.unwrap_or(0), index);
         let path = self.snapshot.path(&self.data_dir, index);
         core.start_snapshot(SnapshotWriter::new(&path, origin, super::seed()), move |result| {
-            done(result.map(drop).map_err(|fault| match fault {
+            done(result.map_err(|fault| match fault {
                 Fault::COLD_VALUE => UNREADABLE.into(),
                 Fault(number) => unwritable(&path, &std::io::Error::from_raw_os_error(number)),
             }));
@@ -80,6 +86,7 @@ pub(super) fn order_snapshot(keeper: &mut Keeper, done: Done) -> Result<(), Refu
     }
     keeper.claim().map_err(Refused::Unable)?;
     begin_snapshot(keeper, done);
+    keeper.saving.running.iter_mut().for_each(|attempt| attempt.tells_damage = true);
     Ok(())
 }
 
@@ -141,23 +148,24 @@ fn begin_snapshot(keeper: &mut Keeper, done: Done) {
     };
     keeper.handle.published.refresh();
     let (handle, changes_count) = (keeper.persistence(), keeper.handle.published.changes_count());
-    keeper.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, done });
+    keeper.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, tells_damage: false, done });
     keeper.on_cores(move |core| plan.start(core, move |result| handle.send(|keeper| handle_saved(keeper, result))));
 }
 
-fn handle_saved(keeper: &mut Keeper, result: Result<(), String>) {
+fn handle_saved(keeper: &mut Keeper, result: Result<DamagedKeys, String>) {
     let Some(mut attempt) = keeper.saving.running.take() else { return };
     attempt.results.push(result);
     if attempt.results.len() < usize::from(keeper.config.options.cores) {
         keeper.saving.running = Some(attempt);
         return;
     }
-    let written: Result<(), String> = attempt.results.into_iter().collect();
-    let named = written.and_then(|()| name_snapshot(keeper, attempt.plan));
+    let written: Result<Vec<DamagedKeys>, String> = attempt.results.into_iter().collect();
+    let named = written.and_then(|damaged| name_snapshot(keeper, attempt.plan, &damaged));
     if named.is_ok() {
         keeper.handle.published.node().saved_changes_count = attempt.changes_count;
     }
-    end_snapshot(keeper, named, attempt.done);
+    let (damage, done) = (keeper.saving.damage.clone().filter(|_| attempt.tells_damage), attempt.done);
+    end_snapshot(keeper, named, Box::new(move |result| done(result.and(damage.map_or(Ok(()), Err)))));
 }
 
 fn end_snapshot(keeper: &mut Keeper, result: Result<(), String>, done: Done) {
@@ -177,13 +185,13 @@ fn end_snapshot(keeper: &mut Keeper, result: Result<(), String>, done: Done) {
 pub(super) fn save_now(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
     let plan = plan_snapshot(keeper)?;
     let of_cores = plan.clone();
-    stage.run(move |core| {
+    let damaged = stage.run(move |core| {
         let (sender, result) = bounded(1);
         of_cores.start(core, move |result| drop(sender.send(result)));
         core.finish_snapshot();
         result.try_recv().unwrap_or_else(|_| Err(STOPPING.into()))
     })?;
-    name_snapshot(keeper, plan)
+    name_snapshot(keeper, plan, &damaged)
 }
 
 fn plan_snapshot(keeper: &mut Keeper) -> Result<SnapshotPlan, String> {
@@ -193,7 +201,7 @@ fn plan_snapshot(keeper: &mut Keeper) -> Result<SnapshotPlan, String> {
     Ok(SnapshotPlan { data_dir: folder.path.clone(), snapshot })
 }
 
-fn name_snapshot(keeper: &mut Keeper, plan: SnapshotPlan) -> Result<(), String> {
+fn name_snapshot(keeper: &mut Keeper, plan: SnapshotPlan, damaged: &[DamagedKeys]) -> Result<(), String> {
     let unix_s = unix_ms() / 1000;
     // The numbers stay those of the beginning: the files may lack writes that came before a later SWAPDB.
     let snapshot = Snapshot { unix_s, ..plan.snapshot };
@@ -208,6 +216,10 @@ fn name_snapshot(keeper: &mut Keeper, plan: SnapshotPlan) -> Result<(), String> 
     inner.write(&folder).map_err(|error| unwritable(&plan.data_dir, &error))?;
     keeper.commit(|state| (state.snapshot, state.cold_reason) = (Some(snapshot), None))?;
     keeper.saving.saved_at = Instant::now();
+    keeper.saving.damage = name_keys(damaged.iter().flatten()).map(|keys| {
+        format!("the snapshot has all keys but {keys}, whose values in --flash are damaged; check that disk, and set or delete them.")
+    });
+    keeper.saving.damage.iter().for_each(|sentence| log::error!("{sentence}"));
     let snapshots = &mut keeper.handle.published.node().snapshots;
     (snapshots.last_unix_s, snapshots.count) = (unix_s, snapshots.count + 1);
     Ok(())

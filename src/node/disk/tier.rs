@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::state::State;
-use super::{Keeper, MemoryFile, folder, loading};
+use super::{Keeper, MemoryFile, Stage, folder, loading};
 use crate::node::flash::{self, Flash, Past, SavedTier};
 use crate::node::options::Config;
 use crate::runtime::os::flash_files::Tier;
@@ -60,6 +60,14 @@ pub(in crate::node) fn open_flash(keeper: &mut Keeper) -> Result<Option<Tier>, S
     keeper.flash.as_ref().map(|flash| flash.tier(&keeper.config)).transpose()
 }
 
+/// Refuses an earlier copy of a store's files from the same run, which has their identity. Renewing that would lock the right files out.
+pub(super) fn check_newest(keeper: &Keeper, stage: &Stage) -> Result<(), String> {
+    if keeper.flash.is_none() || !loading::must_lose_nothing(keeper) || keeper.config.disk.allows_loss {
+        return Ok(());
+    }
+    stage.run(|core| if core.context.shard.engine.lacks_newest_values() { Err(OUTDATED.into()) } else { Ok(()) }).map(drop)
+}
+
 /// Gives the files an identity that nothing saved has, and opens the regions. Does nothing if this start has done so.
 pub(super) fn begin(keeper: &mut Keeper) -> Result<(), String> {
     let Some(flash) = keeper.flash.as_ref().filter(|_| keeper.tiering.identity.is_none()) else { return Ok(()) };
@@ -100,3 +108,6 @@ pub(super) fn renew(keeper: &mut Keeper) -> Result<(), String> {
     flash.open_regions();
     Ok(())
 }
+
+const OUTDATED: &str = "--flash lacks the newest values of the log, so it is an earlier copy or damaged; \
+    give the files as the last run has left them, restore a backup, or start with --allow_loss.";

@@ -4,7 +4,7 @@
 //!
 //! Lives here: reading a cold value without an engine. Not here: the report (`tools::check`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -63,9 +63,9 @@ impl Audit {
         }
     }
 
-    /// Ends a log. Returns the number of its cold values that are damaged or missing.
-    pub fn finish(&mut self) -> usize {
-        std::mem::take(&mut self.lost).len()
+    /// Ends a log. Returns the stored keys whose cold values are damaged or missing.
+    pub fn finish(&mut self) -> BTreeSet<Box<[u8]>> {
+        std::mem::take(&mut self.lost).into_keys().collect()
     }
 
     fn has(&self, stub: Value<'_>) -> bool {

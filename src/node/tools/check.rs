@@ -9,8 +9,8 @@ use std::path::Path;
 
 use crate::disk::{Reader, Recovered};
 use crate::membership;
-use crate::node::disk::folder;
 use crate::node::disk::state::{Layout, ORDERED_FOLDER, State};
+use crate::node::disk::{folder, name_keys};
 use crate::node::flash::audit::Audit;
 use crate::node::ordered;
 use crate::node::ring::members;
@@ -102,9 +102,10 @@ impl Report {
         if torn_bytes > 0 {
             _ = write!(text, ", {torn_bytes} bytes of an unfinished write at the end");
         }
-        match self.audit.finish() {
-            0 => Ok(text),
-            count => Err(format!("{text}, {count} values on flash are damaged or missing")),
+        let lost = self.audit.finish();
+        match name_keys(lost.iter()) {
+            None => Ok(text),
+            Some(keys) => Err(format!("{text}, {} values on flash are damaged or missing: {keys}", lost.len())),
         }
     }
 }

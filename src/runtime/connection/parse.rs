@@ -51,6 +51,9 @@ pub(super) fn receive(
         return Flow::Blocked;
     }
     client.input.note_receipt(fresh, context);
+    if context.shard.engine.has_flash() {
+        client.replies.expect_cold(context.shard.engine.longest_cold_bytes());
+    }
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {
         client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));

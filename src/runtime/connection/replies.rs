@@ -108,6 +108,14 @@ impl Replies {
             && (self.is_barred || self.stash.bytes.len() >= limits::OUTPUT_TURN_BYTES_MAX || are_many())
     }
 
+    /// Narrows the bound of `are_enough` on a node whose longest value on flash has so many bytes. Such a reply is a copy, and its
+    /// length shows only when it has come. So the first replies count as that long, and later ones as a part of it.
+    #[cold]
+    pub(super) fn expect_cold(&mut self, longest_bytes: usize) {
+        let part = if self.recent_bytes == 0 { 1 } else { limits::COLD_REPLIES_BYTES_MAX / limits::OUTPUT_TURN_BYTES_MAX };
+        self.recent_bytes = self.recent_bytes.max(longest_bytes / part);
+    }
+
     /// Whether a request is unanswered.
     #[inline]
     pub(crate) fn awaits_any(&self) -> bool {

@@ -400,7 +400,7 @@ impl Disk {
                         false
                     }
                     Record::Note { topic: records::BEGIN, version, bytes } => {
-                        engine.copy_again(bytes, version, copier);
+                        engine.copy_again(bytes, version, whole, copier, |noted| _ = log.append(&record(noted)));
                         false
                     }
                     Record::Note { topic: records::RING, bytes, .. } => {

@@ -23,6 +23,8 @@ pub struct Saver {
     has_unsaved: bool,
     is_waiting: bool,
     has_failed: bool,
+    /// The stored keys whose values on flash are damaged, and left out.
+    damaged_keys: Vec<Box<[u8]>>,
 }
 
 enum Way {
@@ -58,6 +60,7 @@ impl Saver {
             has_unsaved,
             is_waiting: false,
             has_failed: false,
+            damaged_keys: Vec::new(),
         }
     }
 
@@ -87,7 +90,11 @@ impl Saver {
                     continue;
                 }
                 ColdStep::Waiting(count) => self.is_waiting = count >= if self.way.is_some() { READS_MAX } else { 1 },
-                ColdStep::Unreadable => self.has_failed = true,
+                ColdStep::Damaged(key) if self.damaged_keys.len() < DAMAGED_KEYS_MAX => {
+                    self.damaged_keys.push(key);
+                    continue;
+                }
+                ColdStep::Damaged(_) | ColdStep::Unreadable => self.has_failed = true,
             }
             let walked = match &mut self.way {
                 _ if self.is_waiting || self.has_failed => break,
@@ -111,7 +118,13 @@ impl Saver {
         self.is_waiting
     }
 
-    /// Whether a value that may not be evicted could not be read from flash. The snapshot then never ends: abandon it.
+    /// Takes the stored keys that the snapshot has left out, because their values on flash are damaged.
+    pub(crate) fn take_damaged_keys(&mut self) -> Vec<Box<[u8]>> {
+        std::mem::take(&mut self.damaged_keys)
+    }
+
+    /// Whether values that may not be evicted could not be read from flash, or many are damaged. The snapshot then never ends:
+    /// abandon it.
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -124,3 +137,5 @@ impl Saver {
 
 /// Cold values that a snapshot awaits at once.
 const READS_MAX: usize = 64;
+/// With more damaged values on one core a snapshot fails, because it would replace one that may still have them.
+const DAMAGED_KEYS_MAX: usize = 1000;

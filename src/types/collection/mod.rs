@@ -15,6 +15,7 @@ use std::any::Any;
 use std::cell::Cell;
 
 use crate::call::{Content, Deadline, Fault, Keys, Kind, Large, New, Put};
+use crate::limits::READ_PACKED_BYTES_MAX;
 
 pub mod arguments;
 pub mod changes;
@@ -44,8 +45,7 @@ old_paths!(types::collection);
 pub const PACKED_BYTES_MAX: usize = 4096;
 /// A large one is packed again with the next change when it is no longer than this, in bytes.
 pub(crate) const PACKED_AGAIN_BYTES: usize = PACKED_BYTES_MAX / 4;
-/// A longer packed form grows even when it is only read, in bytes.
-pub(crate) const READ_PACKED_BYTES_MAX: usize = 2 * PACKED_BYTES_MAX;
+const _: () = assert!(READ_PACKED_BYTES_MAX == 2 * PACKED_BYTES_MAX);
 /// Longest memory for changes that is kept for the next one, in bytes.
 const SPACE_KEPT_BYTES_MAX: usize = 64 << 10;
 /// Room for the count in front of a packed form, in bytes.
@@ -119,7 +119,9 @@ pub fn read<S: Structure, R>(keys: &mut dyn Keys, key: &[u8], see: impl FnOnce(O
             (view, _) => return Ok(see(Some(view))),
         },
     };
-    keys.reform(key, Box::new(grown));
+    if let Some(large) = keys.offer(key, Box::new(grown)) {
+        return Ok(see(Some(View::of(&Content::Large(&*large))?)));
+    }
     let stored = keys.get(key);
     Ok(see(stored.as_ref().map(|stored| View::of(&stored.value)).transpose()?))
 }

@@ -6,9 +6,10 @@ use super::Fields;
 use super::expiring::Live;
 use crate::arena::deferred::Source;
 use crate::call::{Answer, Content, Fault, Kind, New, Random, Stored, Work};
+use crate::limits::READ_PACKED_BYTES_MAX;
 use crate::types::collection::keyed::{self, Keyed};
 use crate::types::collection::snapshot::Show;
-use crate::types::collection::{Packed, READ_PACKED_BYTES_MAX, View, sample};
+use crate::types::collection::{Packed, View, sample};
 
 /// The fields of a hash at one moment. Each element begins with a field and its value.
 pub(in crate::types) enum Hash<'a> {
@@ -93,12 +94,16 @@ pub(super) fn see<R>(
     let Work { keys, answer, now, registry, .. } = work;
     let Some(stored) = keys.get(key) else { return Ok(see(None, answer)) };
     let hash = Hash::of(&stored, now.unix_ms)?;
+    let Stored { kind, deadline, client_flags, version, .. } = stored;
     let grown = match stored.value {
         Content::Packed(packed) if packed.len() > READ_PACKED_BYTES_MAX => registry.value(stored.kind, packed),
         _ => return Ok(see(Some(hash), answer)),
     };
-    if let New::Large(large) = grown {
-        keys.reform(key, large);
+    if let New::Large(large) = grown
+        && let Some(large) = keys.offer(key, large)
+    {
+        let stored = Stored { kind, value: Content::Large(&*large), deadline, client_flags, version };
+        return Ok(see(Some(Hash::of(&stored, now.unix_ms)?), answer));
     }
     let stored = keys.get(key);
     Ok(see(stored.as_ref().map(|stored| Hash::of(stored, now.unix_ms)).transpose()?, answer))

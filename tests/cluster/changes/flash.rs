@@ -14,17 +14,19 @@ fn flash_in(folder: &Folder) -> String {
     format!("{}/{{ip}}:128m", folder.path().display())
 }
 
-/// Sends a command for each key, many at once, and checks the answers.
+/// Sets or gets all keys, many at once, and checks the answers. Every other key is a hash with one long field.
 fn for_all_keys(ring: &Ring, node: usize, command: &str) {
     let mut client = ring.connect(node);
     let value_of = |key: usize| format!("{key:05}").repeat(3000);
     for first in (0..KEYS_COUNT).step_by(50) {
         for key in first..first + 50 {
-            let words = [command, &format!("k{key}"), &value_of(key)];
-            client.send(&request(&words[..if command == "SET" { 3 } else { 2 }]));
+            let (name, value, of_hash) = (format!("k{key}"), value_of(key), format!("H{command}"));
+            let mut words = if key % 2 == 0 { vec![command, &name] } else { vec![of_hash.as_str(), &name, "field"] };
+            words.extend((command == "SET").then_some(value.as_str()));
+            client.send(&request(&words));
         }
         for key in first..first + 50 {
-            let wanted = if command == "SET" { "OK".into() } else { value_of(key) };
+            let wanted = if command == "SET" { ["OK", "1"][key % 2].into() } else { value_of(key) };
             assert!(answer(&mut client, &[command]) == [wanted], "{command} k{key}");
         }
     }

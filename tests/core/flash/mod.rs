@@ -152,6 +152,36 @@ fn a_store_keeps_its_tombstones_while_it_can_spill() {
     }
 }
 
+/// Symptom: a cache lost most of its cold items beside an empty file. Cause: stubs shared their queue with values that cannot spill.
+#[test]
+fn values_that_cannot_spill_evict_no_stubs() {
+    for (count, bytes) in [(40, 2 * node::REGION_BYTES as usize), (60_000, 100)] {
+        let mut node = Node::new(Mode::Cache, 1, 256);
+        node.fill(0..3000);
+        for number in 10_000..10_000 + count {
+            assert_eq!(node.set(number, &vec![7; bytes]), Ok(None));
+            node.turn();
+        }
+        assert!(node.evicted_count() > 0);
+        assert_eq!((0..3000).filter(|number| node.run(*number, Verb::Inspect, &[]) == Ok(None)).count(), 0, "{bytes} B");
+    }
+}
+
+/// Symptom: paused readers emptied a cache. Cause: their replies took all memory, and only stubs were left to evict.
+#[test]
+fn buffers_evict_no_stubs() {
+    let mut node = Node::new(Mode::Cache, 1, 256);
+    node.fill(0..3000);
+    node.arena.charge_used(node.arena.limit_bytes());
+    for _ in 0..1000 {
+        node.attempt(5000, Verb::Store(Store::default()), &block(5000));
+        node.turn();
+    }
+    node.arena.discharge(node.arena.limit_bytes());
+    node.fill(5000..5100);
+    assert_eq!(node.evicted_count(), 0);
+}
+
 fn memory_law() {
     let mut node = Node::new(Mode::Cache, 1, 64);
     node.slowness = 0;

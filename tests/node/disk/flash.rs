@@ -1,5 +1,6 @@
 //! Restarts of a node with more data than memory. The law: a start has every acknowledged value, or is refused and changes nothing.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
@@ -167,9 +168,73 @@ fn a_backup_needs_no_flash_file_and_check_reads_it() {
     has(&copy.start(LOGGED), 0);
     File::options().write(true).open(site.data.join("flash")).unwrap().write_all_at(&vec![0; 64 << 20], 4096).unwrap();
     assert!(tool("check", &site, None).unwrap_err().contains("values on flash are damaged"));
-    assert!(site.start(LOGGED).say("SAVE").starts_with('-'));
+    site.is_refused(LOGGED, "lacks the newest values");
+    assert!(site.start(&format!("{LOGGED} --allow_loss")).say("SAVE").starts_with('-'));
     fs::remove_file(site.data.join("flash")).unwrap();
     assert!(tool("check", &site, None).unwrap_err().contains("cannot be opened"));
+}
+
+/// Symptom: after two bad bytes, SAVE and backups failed without naming a key, and a stop saved nothing.
+#[test]
+#[ignore = "slow"]
+fn a_damaged_value_is_named_and_all_others_are_saved() {
+    for mode in ["snapshot", "always"] {
+        let (site, copy, options) = (Site::new(), Site::new(), format!("{STORE} --durability {mode}"));
+        let (mut run, path) = (site.start(&options), site.data.join("flash"));
+        fill(&run, 0);
+        let mut offset = None;
+        until(|| {
+            offset = fs::read(&path).unwrap().chunks(8).position(|chunk| chunk == b"00007.00");
+            offset.is_some()
+        });
+        let file = File::options().write(true).open(&path).unwrap();
+        file.write_all_at(b"XX", 8 * offset.unwrap() as u64).and_then(|()| file.sync_data()).unwrap();
+        for sentence in [run.say("SAVE"), tool("backup", &copy, Some(&site)).unwrap_err()] {
+            assert!(sentence.contains("all keys but 'key7', whose"), "{sentence}");
+        }
+        assert_eq!(run.stop(), Some(0));
+        assert_eq!(count_whole(&copy.start(&options), 0), KEYS.end - 1);
+        match mode {
+            "snapshot" => assert_eq!(count_whole(&site.start(&options), 0), KEYS.end - 1),
+            _ => assert!(tool("check", &site, None).unwrap_err().contains("missing: 'key7'")),
+        }
+    }
+}
+
+/// Symptom: a store started on an earlier copy of its file, and then refused the right one.
+#[test]
+#[ignore = "slow"]
+fn an_earlier_copy_from_the_same_run_is_refused_and_changes_nothing() {
+    let site = Site::new();
+    let (run, path, moved) = (site.start(LOGGED), site.data.join("flash"), site.root.join("moved"));
+    fill(&run, 0);
+    let older = fs::read(&path).unwrap();
+    fill(&run, 1);
+    assert_eq!(run.stop(), Some(0));
+    fs::rename(&path, &moved).unwrap();
+    fs::write(&path, older).unwrap();
+    site.is_refused(LOGGED, "lacks the newest values");
+    fs::rename(&moved, &path).unwrap();
+    has(&site.start(LOGGED), 1);
+}
+
+/// Symptom: on epoll, the threads of the log and of flash competed for the CPU of the core that had started them.
+#[test]
+fn the_threads_of_the_disks_may_use_all_cpus() {
+    let site = Site::new();
+    let run = site.start(&format!("{LOGGED} --io epoll"));
+    fill(&run, 0);
+    has(&run, 0);
+    let line_of = |status: &str, name: &str| status.lines().find(|line| line.starts_with(name)).unwrap().to_string();
+    let process = format!("/proc/{}", run.server.connect().stat("", "pid"));
+    let all_cpus = line_of(&fs::read_to_string(format!("{process}/status")).unwrap(), "Cpus_allowed_list");
+    let threads = fs::read_dir(format!("{process}/task")).unwrap();
+    let statuses: Vec<_> =
+        threads.filter_map(|thread| fs::read_to_string(thread.unwrap().path().join("status")).ok()).collect();
+    for name in ["pbcache-io-", "pbcache-flash-"] {
+        let cpus = statuses.iter().filter(|status| status.contains(name)).map(|status| line_of(status, "Cpus_allowed_list"));
+        assert_eq!(cpus.collect::<BTreeSet<_>>(), [all_cpus.clone()].into(), "{name}");
+    }
 }
 
 /// Symptom: a start right after a kill was refused. Cause: the kernel holds the file, and so its lock, until the dead node's reads and writes

@@ -20,6 +20,7 @@ use crate::disk::SimulatedDisk;
 use crate::{Random, seeds};
 
 const REGION_BYTES: u64 = 256 << 10;
+const RECORDS_COUNT: u64 = 100;
 const SNAPSHOT: &str = "snapshot/0";
 
 /// The flash file of a node, and the settings of its tier.
@@ -107,6 +108,24 @@ impl Tiered {
         self.node.sync();
     }
 
+    fn fill_collections(&mut self, count: u64) {
+        for number in 0..count {
+            assert_eq!(self.ask(&long_collection(number, "1")), ":3");
+            self.turn(u64::MAX, u64::MAX);
+        }
+        self.node.sync();
+    }
+
+    /// Repeats a read until a value has returned to memory.
+    fn promote(&mut self, line: &str) {
+        let count = |tiered: &Self| flash::statistics(&tiered.node.shard.engine).promoted_count;
+        let before = count(self);
+        while count(self) == before {
+            self.ask(line);
+            self.turn(u64::MAX, u64::MAX);
+        }
+    }
+
     fn load(&mut self, tier: &Tier, setup: Setup) -> Result<Start, LoadError> {
         let reader = Reader::log(&mut self.node.files, Path::new("log"), setup.origin.generation, 0).unwrap();
         self.device.read(tier, setup, &mut self.node.files, reader, self.node.now)
@@ -191,7 +210,11 @@ fn setups() -> [Setup; 3] {
 /// Tries one command on the many keys that keep the memory full. Reads of `warm` bring a value back.
 fn churn(shard: &mut Shard, random: &mut Random, warm: u64, now: Timestamp) {
     let key = random.below(400);
-    let line = match random.below(12) {
+    let record = key % RECORDS_COUNT;
+    let line = match random.below(18) {
+        12 | 13 => long_collection(record, &random.below(999).to_string()),
+        14 | 15 => small_change(record, random.below(9)),
+        16 | 17 => read_of(warm % RECORDS_COUNT),
         0 => format!("EXPIRE f{key} 1000"),
         1 => format!("APPEND f{key} more"),
         2..5 => format!("GET f{warm}"),
@@ -202,6 +225,31 @@ fn churn(shard: &mut Shard, random: &mut Random, warm: u64, now: Timestamp) {
         ),
     };
     ask(shard, 0, &line, now);
+}
+
+/// Writes three elements of 4,000 bytes to a collection, whose type follows from its number.
+fn long_collection(number: u64, mark: &str) -> String {
+    let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(4000));
+    match number % 4 {
+        0 => format!("HSET c{number} a {a}{mark} b {b} c {c}"),
+        1 => format!("SADD c{number} {a} {b} {c}"),
+        2 => format!("ZADD c{number} {mark} {a} 1 {b} 2 {c}"),
+        _ => format!("RPUSH c{number} {a}{mark} {b} {c}"),
+    }
+}
+
+fn small_change(number: u64, element: u64) -> String {
+    match number % 4 {
+        0 => format!("HINCRBY c{number} n{element} 1"),
+        1 => format!("SADD c{number} {element}"),
+        2 => format!("ZINCRBY c{number} 1 {element}"),
+        _ => format!("LPOP c{number}"),
+    }
+}
+
+/// Reads the number of elements.
+fn read_of(number: u64) -> String {
+    format!("{} c{number}", ["HLEN", "SCARD", "ZCARD", "LLEN"][number as usize % 4])
 }
 
 /// Returns the tier's counts of all lives together: promoted and moved values.
@@ -294,22 +342,99 @@ fn twenty_times_the_memory_comes_back_from_a_log_that_follows_the_memory() {
     }
 }
 
+/// Symptom: a store answered OOM beside an empty file. Cause: no collection above 4,096 bytes spilled.
 #[test]
-fn a_value_that_returns_to_memory_is_logged_again_and_no_reply_waits_for_that() {
-    for mistake in [None, Some(JournalMistake::PromotionUnlogged)] {
-        let mut tiered = Tiered::new(Setup { mistake, ..setups()[1] }, Device::new(64));
-        tiered.fill(1000);
-        let (before, changes_count) = (tiered.state(), tiered.node.shard.engine.changes_count());
-        while flash::statistics(&tiered.node.shard.engine).promoted_count == 0 {
-            tiered.ask("GET f0");
-            tiered.turn(u64::MAX, 0);
+fn long_collections_spill_take_one_read_and_survive_a_crash() {
+    for setup in setups() {
+        let mut tiered = Tiered::new(setup, Device::new(100));
+        tiered.fill_collections(1000);
+        let before = tiered.state();
+        assert_eq!(before.len(), 1000);
+        tiered.node.files.lose_power();
+        tiered.device.disk.cut_power();
+        tiered.restart();
+        for number in 0..8 {
+            assert_eq!(tiered.ask(&read_of(number)), ":3");
         }
-        tiered.node.shard.engine.take_shown();
-        tiered.ask("STRLEN f0");
-        assert_eq!((tiered.node.shard.engine.take_shown(), tiered.node.shard.engine.changes_count()), (0, changes_count));
+        let statistics = flash::statistics(&tiered.node.shard.engine);
+        assert_eq!((statistics.reads_count, statistics.promoted_count), (8, 0));
+        assert!(tiered.state() == before);
+    }
+}
+
+/// Until its stub is durable, the log has a collection only as the copy of its structure, which cleaning must not drop.
+#[test]
+fn cleaning_keeps_a_collection_that_is_only_in_a_write_buffer() {
+    for mistake in [None, Some(JournalMistake::StructureNotMoved)] {
+        let mut tiered = Tiered::new(Setup { mistake, ..setups()[1] }, Device::new(100));
+        let mut number = 0;
+        while flash::statistics(&tiered.node.shard.engine).spilled_count == 0 {
+            tiered.ask(&long_collection(number, "1"));
+            tiered.turn(0, u64::MAX);
+            number += 1;
+        }
+        let before = tiered.state();
         tiered.node.clean_all();
+        assert_eq!(flash::statistics(&tiered.node.shard.engine).written_bytes, 0);
         tiered.restart();
         assert_eq!(tiered.state() == before, mistake.is_none());
+    }
+}
+
+/// Symptom: reading all values twice wrote them to the log and to flash again. Cure: a promoted value keeps its place on flash.
+#[test]
+fn reads_write_nothing() {
+    for setup in setups() {
+        let mut tiered = Tiered::new(setup, Device::new(100));
+        tiered.fill(500);
+        tiered.fill_collections(400);
+        let read_all = |tiered: &mut Tiered| {
+            for line in (0..500).map(|number| format!("GET f{number}")).chain((0..400).map(read_of)) {
+                for _ in 0..2 {
+                    tiered.ask(&line);
+                    tiered.turn(u64::MAX, u64::MAX);
+                }
+            }
+            let engine = &tiered.node.shard.engine;
+            (flash::statistics(engine), engine.journal_position())
+        };
+        let (before, _) = read_all(&mut tiered);
+        let (after, position) = [(); 4].map(|()| read_all(&mut tiered))[3];
+        assert!(after.promoted_count > before.promoted_count + 1000, "{after:?}");
+        // Each of the 900 values is written once. Only those that have returned from a write buffer are written again.
+        assert!(after.spilled_count <= 920 && position <= 2 * 920, "{after:?}");
+        tiered.node.shard.engine.verify();
+        let state = tiered.state();
+        tiered.node.clean_all();
+        tiered.restart();
+        assert!(tiered.state() == state);
+    }
+}
+
+/// The log has only the stub of a promoted value. A change, and the reuse of its region, must each log the value whole.
+#[test]
+#[ignore = "slow"]
+fn a_promoted_value_is_logged_whole_before_its_region_is_reused() {
+    for mistake in [None, Some(JournalMistake::PromotionUnlogged)] {
+        let mut tiered = Tiered::new(Setup { mistake, ..setups()[1] }, Device::new(40));
+        tiered.ask(&format!("SET patched {}", "v".repeat(20_000)));
+        tiered.fill_collections(2);
+        tiered.fill(1000);
+        let reads = ["GET patched".into(), read_of(0), read_of(1), "GET f0".into()];
+        reads.iter().for_each(|line| tiered.promote(line));
+        assert_eq!((tiered.ask("APPEND patched more"), tiered.ask(&small_change(0, 1))), (":20004".into(), ":1".into()));
+        let mut is_whole = true;
+        for number in 0..8000 {
+            assert_eq!(tiered.ask(&format!("SET f{} {}", 1 + number % 999, "w".repeat(4096))), "+OK");
+            tiered.ask(&reads[number % 4]);
+            tiered.turn(u64::MAX, u64::MAX);
+            if number % 250 == 0 {
+                tiered.node.clean_all();
+                let mut start = tiered.load(&tiered.device.tier(1), tiered.node.setup).unwrap();
+                is_whole &= state(&mut start.shard, tiered.node.now, &State::new()) == tiered.state();
+            }
+        }
+        assert_eq!(is_whole, mistake.is_none());
     }
 }
 
@@ -363,6 +488,10 @@ fn a_log_of_whole_values_may_spill_while_it_loads() {
         (0..1000).for_each(|number| _ = node.ask(&line.replace('#', &number.to_string())));
         node.sync();
     }
+    (0..400).for_each(|number| _ = node.ask(&long_collection(number, "1")));
+    node.sync();
+    (0..400).step_by(3).for_each(|number| _ = node.ask(&small_change(number, 1)));
+    node.sync();
     let (before, device) = (node.state(), Device::new(200));
     node.setup = setups()[1];
     let (tier, mut tiered) = (device.tier(1), Tiered { node, tier: device.tier(1), device });

@@ -120,6 +120,10 @@ impl Keys for Across<'_, '_> {
         self.owner(key).reform(key, large);
     }
 
+    fn offer(&mut self, key: &[u8], large: Box<dyn Large>) -> Option<Box<dyn Large>> {
+        self.owner(key).offer(key, large)
+    }
+
     fn remove(&mut self, key: &[u8]) -> bool {
         self.owner(key).remove(key)
     }

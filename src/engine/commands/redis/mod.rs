@@ -9,7 +9,7 @@
 //! Submodules: `located` finds items, `admission` runs transactions, `scripts` hosts scripts, and `script_keys` records their keys.
 //! `across` runs one command on several engines, and `locked` a whole request.
 //! `key_locks` locks keys, `blocking` reports keys to blocked clients, `ordered` bounds the requests of ordered databases,
-//! `jobs` supports job threads, and `losers` reaches the losers of conflicts.
+//! `structures` stores long collections, `jobs` supports job threads, and `losers` reaches the losers of conflicts.
 //!
 //! Lives here: the engine as [`Keys`]. Not here: the commands' handlers (`types`), parsing (`protocol`).
 
@@ -30,7 +30,7 @@ use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
 use crate::key::{self, Key, KeyBuffer, NAME_REFUSED};
 use crate::limits;
-use crate::time::{Expiry, Timestamp};
+use crate::time::Timestamp;
 
 mod across;
 mod admission;
@@ -43,6 +43,7 @@ mod losers;
 pub(crate) mod ordered;
 pub(crate) mod script_keys;
 mod scripts;
+mod structures;
 
 pub(crate) use self::across::OWNERS_MAX;
 use self::across::Owners;
@@ -411,111 +412,6 @@ impl Here<'_> {
         self.engine.overdraw(|engine| Here::new(engine, self.database, self.now).put(name, put))
     }
 
-    /// Stores a structure: back into the record that it was taken from, or in a new one. `changes` is the delta from the key's
-    /// old value.
-    fn put_large(
-        &mut self,
-        (name, key): (&[u8], Key<'_>),
-        large: Box<dyn Large>,
-        changes: Option<&[u8]>,
-        around: (Kind, Deadline, u32),
-    ) -> Result<(), Fault> {
-        let old = self.locate_again(name);
-        self.shown = None;
-        let base = changes.and(old).map(|old| self.engine.log.record_of(old.found.location, old.record_bytes).version());
-        let bytes_max = self.engine.options.replication.map(|_| limits::changes_bytes_max(large.packed_bytes()));
-        self.write_large(key, old, (large, changes), around)?;
-        match (base, changes, bytes_max) {
-            // The new version equals the base version plus these changes.
-            (Some(base), Some(changes), Some(bytes_max)) => self.engine.note_changes(base, changes, bytes_max),
-            _ => self.engine.forget_changes(),
-        }
-        if around.0 == Kind::EXPIRING_HASH
-            && let Some((hash, found)) = self.find(&key)
-        {
-            self.engine.schedule_fields(found.location, hash);
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn write_large(
-        &mut self,
-        key: Key<'_>,
-        old: Option<Located>,
-        (large, changes): (Box<dyn Large>, Option<&[u8]>),
-        (kind, deadline, client_flags): (Kind, Deadline, u32),
-    ) -> Result<(), Fault> {
-        let (expiry, typing) = Typing::ending(kind, deadline);
-        let bytes_max = self.engine.collection_bytes_max(kind);
-        self.engine.has_long |= large.packed_bytes() > bytes_max / 2;
-        if let Some(Located { found, record_bytes, .. }) = old.filter(|old| self.engine.log.lacks_large(old.found.location)) {
-            self.engine.log.return_large(found.location, large);
-            self.note_written(key);
-            let record = self.engine.log.record_of(found.location, record_bytes);
-            if (record.expiry(), record.typing(), record.client_flags()) == (expiry, typing, client_flags) {
-                self.engine.renew_changed(found.location, changes, self.now);
-                return Ok(());
-            }
-            if (record.typing().kind, record.client_flags()) == (kind, client_flags) && changes.is_some() {
-                // Only the expiry differs. A new record would make the disk log record the whole structure.
-                let location = self.engine.set_deadline(found, expiry, typing, self.now);
-                self.engine.renew_changed(location, changes, self.now);
-                return Ok(());
-            }
-            self.engine.note_restamp(found.location, record.version(), None);
-            return self.restamp_large(key, (expiry, typing, client_flags));
-        }
-        let bytes = large.footprint_bytes();
-        if bytes > bytes_max && !self.is_returned {
-            return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
-        }
-        self.engine.charge(bytes, self.now)?;
-        self.give(key, large, bytes, |write| {
-            (write.expiry, write.typing, write.client_flags) = (expiry, typing, client_flags);
-        })
-    }
-
-    /// Gives a stored structure a new record, with another expiry, type field or client flags.
-    fn restamp_large(&mut self, key: Key<'_>, (expiry, typing, client_flags): (Expiry, Typing, u32)) -> Result<(), Fault> {
-        for _ in 0..TRIES_MAX {
-            let Some((_, found)) = self.find(&key) else { return Ok(()) };
-            let Some(large) = self.engine.log.take_large(found.location) else { return Ok(()) };
-            let bytes = large.footprint_bytes();
-            self.engine.arena.charge_used(bytes);
-            let given = self.give(key, large, bytes, |write| {
-                (write.expiry, write.typing, write.client_flags) = (expiry, typing, client_flags);
-            });
-            match (given, self.refused.take(), self.find(&key)) {
-                (Err(_), Some(large), Some((_, found))) => self.engine.log.return_large(found.location, large),
-                _ => return Ok(()),
-            }
-            self.relieve();
-        }
-        // The content has changed already, so keeping the old expiry is the lesser evil.
-        Ok(())
-    }
-
-    /// Writes a record for a structure whose memory is charged.
-    pub(in crate::engine) fn give(
-        &mut self,
-        key: Key<'_>,
-        large: Box<dyn Large>,
-        bytes: usize,
-        mut prepare: impl FnMut(&mut Write<'_>),
-    ) -> Result<(), Fault> {
-        self.engine.given = Some(large);
-        let written = self.write(key, |write, _| {
-            prepare(write);
-            write.set_large(bytes);
-        });
-        self.refused = self.engine.given.take();
-        if self.refused.is_some() {
-            self.engine.arena.discharge(bytes);
-        }
-        written
-    }
-
     /// Writes an item, and retries each time that memory was freed for it.
     fn write<'a>(&mut self, key: Key<'a>, mut prepare: impl FnMut(&mut Write<'a>, &Engine)) -> Result<(), Fault> {
         self.shown = None;
@@ -657,20 +553,11 @@ impl Keys for Here<'_> {
     }
 
     fn reform(&mut self, name: &[u8], large: Box<dyn Large>) {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = self.key(name, &mut buffer) else { return };
-        let Some((_, found)) = self.find(&key) else { return };
-        let bytes = large.footprint_bytes();
-        if self.engine.arena.charge(bytes) {
-            let record = self.engine.log.record(found.location);
-            let (version, expiry, typing) = (record.version(), record.expiry(), record.typing());
-            let cas_override = record.cas_override();
-            // If there is no memory, the value keeps its form.
-            _ = self.give(key, large, bytes, |write| {
-                write.cas_override = cas_override;
-                (write.version, write.expiry, write.typing) = (Some(version), expiry, typing);
-            });
-        }
+        self.keep_grown(name, large);
+    }
+
+    fn offer(&mut self, name: &[u8], large: Box<dyn Large>) -> Option<Box<dyn Large>> {
+        self.keep_grown(name, large)
     }
 
     fn remove(&mut self, name: &[u8]) -> bool {

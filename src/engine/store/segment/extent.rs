@@ -24,14 +24,16 @@ pub(in crate::engine) enum Queue {
     Main,
     /// For items of databases that are never evicted: only dead records are freed.
     Kept,
-    /// With a flash tier: for stubs, and for unused items that cannot spill.
+    /// With a flash tier: for stubs.
     Cold,
-    /// The cold queue of the databases that are never evicted.
+    /// The cold and the resident queue of the databases that are never evicted.
     KeptCold,
+    /// With a flash tier: for unused items that cannot spill.
+    Resident,
 }
 
 impl Queue {
-    pub const ALL: [Self; 5] = [Self::Small, Self::Main, Self::Kept, Self::Cold, Self::KeptCold];
+    pub const ALL: [Self; 6] = [Self::Small, Self::Main, Self::Kept, Self::Cold, Self::KeptCold, Self::Resident];
 
     #[inline]
     pub fn is_kept(self) -> bool {
@@ -40,7 +42,7 @@ impl Queue {
 
     #[inline]
     pub fn is_cold(self) -> bool {
-        matches!(self, Self::Cold | Self::KeptCold)
+        matches!(self, Self::Cold | Self::KeptCold | Self::Resident)
     }
 
     /// The queue for an item of this one that has been used.
@@ -49,7 +51,12 @@ impl Queue {
         if self.is_kept() { Self::Kept } else { Self::Main }
     }
 
-    /// The queue for an item of this one that has not.
+    /// The queue for an unused item of this one that cannot spill.
+    pub fn resident(self) -> Self {
+        if self.is_kept() { Self::KeptCold } else { Self::Resident }
+    }
+
+    /// The queue for the stub of an item of this one.
     pub fn cold(self) -> Self {
         if self.is_kept() { Self::KeptCold } else { Self::Cold }
     }

@@ -20,7 +20,8 @@
 //! is evicted alone and weighed by its bytes. Its record (header, key, number of the extent) lies in a segment like any other.
 //!
 //! Lives here: the locations of bytes, live and dead counts. Submodules: `extent` (metadata), `queues` (order), `holes` (reuse of
-//! dead records), `lazy_free` (freeing in pieces), `prefetch`. Not here: keys (`index`), victims (`eviction`), the record layout (`item`).
+//! dead records), `lazy_free` (freeing in pieces), `prefetch`, `structures`.
+//! Not here: keys (`index`), victims (`eviction`), the record layout (`item`).
 //! Unsafe lives here: records are read and written at addresses computed from their location.
 
 use std::ptr::NonNull;
@@ -31,7 +32,6 @@ use slab::Slab;
 use super::compaction::{CompactionCandidates, EIGHTHS_MAX, Threshold};
 use super::item::{self, EXTENT_ID_BYTES, Record, UNIT_BYTES};
 use crate::arena::{self, Arena, Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, Segment};
-use crate::call::Large;
 use crate::command::Value;
 use crate::engine::direct::{DirectMistake, Exposed};
 use crate::key::Key;
@@ -44,6 +44,7 @@ mod holes;
 mod lazy_free;
 mod prefetch;
 mod queues;
+mod structures;
 
 use self::lazy_free::Leaving;
 use extent::{Content, QueueTime};
@@ -339,58 +340,6 @@ impl Log {
             Content::Large(None, ..) => Value::EMPTY,
             Content::Segment(_) => unreachable!("a record names an extent that is no value"),
         }
-    }
-
-    /// Takes the structure of a record out, to be changed. `None` if it has none.
-    pub fn take_large(&mut self, location: Location) -> Option<Box<dyn Large>> {
-        let id = self.record(location).extent()?;
-        if let Content::Large(large, ..) = &mut self.extents[id as usize].content { large.take() } else { None }
-    }
-
-    /// Whether a record has a structure, even one that is taken out.
-    pub fn is_large(&self, location: Location) -> bool {
-        self.large_extent(location).is_some()
-    }
-
-    fn large_extent(&self, location: Location) -> Option<u32> {
-        self.record(location).extent().filter(|id| matches!(self.extent(*id).content, Content::Large(..)))
-    }
-
-    /// The version that names a structure's full copy on disk, or `Version::NONE`. `None` if the record has no structure.
-    pub fn copy_name(&self, location: Location) -> Option<Version> {
-        self.large_extent(location).map(|id| self.extent(id).version_max)
-    }
-
-    /// Sets that name, if the record has a structure.
-    pub fn set_copy_name(&mut self, location: Location, name: Version) {
-        if let Some(id) = self.large_extent(location) {
-            self.extent_mut(id).version_max = name;
-        }
-    }
-
-    /// Whether the structure of a record is taken out.
-    pub fn lacks_large(&self, location: Location) -> bool {
-        self.record(location).extent().is_some_and(|id| matches!(self.extent(id).content, Content::Large(None, ..)))
-    }
-
-    /// Puts a structure back, and charges its new size even beyond the limit: the next ticks free memory.
-    pub fn return_large(&mut self, location: Location, large: Box<dyn Large>) {
-        let Some(id) = self.record(location).extent() else { return };
-        let extent = &mut self.extents[id as usize];
-        let Content::Large(place, before, _) = &mut extent.content else { return };
-        let after = large.footprint_bytes();
-        let was = std::mem::replace(before, after);
-        *place = Some(large);
-        self.queues.resize(extent.queue, was, after);
-        self.values_bytes = self.values_bytes - was + after;
-        if after > was { self.arena.charge_used(after - was) } else { self.arena.discharge(was - after) }
-    }
-
-    /// Adds the extent of a structure whose record lies at `location`, and whose memory is charged already.
-    pub fn add_large(&mut self, large: Box<dyn Large>, bytes: usize, queue: Queue, location: Location) -> u32 {
-        self.values_bytes += bytes;
-        self.count_head(location);
-        self.add(Content::Large(Some(large), bytes, location), queue, 0, State::Sealed)
     }
 
     /// Bytes that an item takes outside its record.

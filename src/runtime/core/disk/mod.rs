@@ -19,6 +19,7 @@ mod worker;
 
 use std::time::Duration;
 
+pub(crate) use self::snapshot::DamagedKeys;
 use self::snapshot::Snapshot;
 use self::worker::Worker;
 use super::Core;
@@ -115,8 +116,8 @@ impl Core {
         self.disk().into_iter().for_each(|(disk, _)| disk.storage_mut().end_copy_here());
     }
 
-    /// Writes a snapshot between requests. `done` gets its length in bytes.
-    pub(crate) fn start_snapshot(&mut self, writer: SnapshotWriter, done: impl FnOnce(Result<u64, Fault>) + 'static) {
+    /// Writes a snapshot between requests. `done` gets the keys that it lacks.
+    pub(crate) fn start_snapshot(&mut self, writer: SnapshotWriter, done: impl FnOnce(Result<DamagedKeys, Fault>) + 'static) {
         match &mut self.disk_state.get_or_insert_default().snapshot {
             Some(_) => done(Err(Fault(libc::EBUSY))),
             free => *free = Some(Snapshot::new(&mut self.context.shard, writer, Box::new(done))),

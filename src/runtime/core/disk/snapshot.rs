@@ -10,19 +10,23 @@ use crate::time::Timestamp;
 /// Bytes of records that one turn writes: about a hundred small items. Requests wait meanwhile.
 const SLICE_BYTES: usize = 16 << 10;
 
-type Done = Box<dyn FnOnce(Result<u64, Fault>)>;
+/// The stored keys that a snapshot lacks, because their values on flash are damaged.
+pub(crate) type DamagedKeys = Vec<Box<[u8]>>;
+
+type Done = Box<dyn FnOnce(Result<DamagedKeys, Fault>)>;
 
 /// A snapshot that is being written.
 pub(in crate::runtime) struct Snapshot {
     pub writer: SnapshotWriter,
     /// `None` once the scan has ended.
     saver: Option<Saver>,
+    damaged_keys: DamagedKeys,
     done: Done,
 }
 
 impl Snapshot {
     pub fn new(shard: &mut Shard, writer: SnapshotWriter, done: Done) -> Self {
-        Self { writer, saver: Some(Saver::snapshot(shard)), done }
+        Self { writer, saver: Some(Saver::snapshot(shard)), damaged_keys: Vec::new(), done }
     }
 
     /// Writes one slice. Returns whether there is more to do at once.
@@ -31,6 +35,7 @@ impl Snapshot {
         let Some(saver) = self.saver.as_mut().filter(|_| writer.has_room()) else { return false };
         if saver.step(shard, now, SLICE_BYTES, &mut |record| writer.append(&record)) {
             writer.finish(shard.engine.clock());
+            self.damaged_keys = saver.take_damaged_keys();
             self.saver = None;
         } else if saver.has_failed() {
             writer.fail(Fault::COLD_VALUE);
@@ -47,6 +52,6 @@ impl Snapshot {
         if let Some(saver) = self.saver {
             saver.abandon(shard);
         }
-        (self.done)(self.writer.outcome().unwrap_or(Err(Fault(libc::ECANCELED))));
+        (self.done)(self.writer.outcome().unwrap_or(Err(Fault(libc::ECANCELED))).map(|_| self.damaged_keys));
     }
 }
