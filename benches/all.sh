@@ -8,7 +8,7 @@
 # A part that fails is named at the end, and the others go on. All parts take about 70 minutes, and need 20 GB below /var/tmp.
 set -uo pipefail
 here=$(dirname "$0")
-parts=(setups cores hot_keys crossing one_core first_request several_keys growth jobs other_clients collections misses policies flash epoll modes ring ring_size disk
+parts=(setups cores hot_keys crossing one_core first_request several_keys growth jobs other_clients collections misses policies flash records epoll modes ring ring_size disk
     ordered long_answers transfer)
 short=(--rounds 3 --duration 1 --warm_up 0.1)
 address='-p {port} -m 1024 -l 127.0.0.1'
@@ -43,6 +43,7 @@ misses() {
 }
 policies() { "$here/parts/policies.py" pbcache memcached valkey-server; }
 flash() { "$here/parts/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1 --rounds 9; }
+records() { "$here/parts/records.py" "$(at pbcache)"; }
 epoll() {
     compare -- "pbcache -t 2 $address --io epoll" "pbcache -t 2 $address --io io_uring" "memcached -t 2 $address -U 0 -u nobody"
 }
