@@ -4,7 +4,7 @@
     benches/parts/records.py PBCACHE [--folder DIR] [--records N]
 
 A record is a hash of three items of 4, 8 and 12 KiB, in a `keep` database with a log. The reads are measured at a tenth of the
-records and at all of them. Then the node is killed, and every record is compared. Takes about three minutes and 11 GB of disk.
+records and at all of them. Then the node is killed, and every record is compared. Takes about a minute and 11 GB of disk.
 Would change our mind: a lost record, more than one read of the disk for a cold HGET, or a latency that grows with the records.
 """
 
