@@ -21,7 +21,7 @@ pub(super) struct Lap {
     began: Seconds,
     /// The extent to check next; `None` between two laps.
     next: Option<usize>,
-    scan: Option<Box<Scan>>,
+    scan: Option<Scan>,
 }
 
 /// A segment that is being read.
@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Begins to read the next segment that is due, if one is near.
-    fn next_scan(&mut self, now: Seconds) -> Option<Box<Scan>> {
+    fn next_scan(&mut self, now: Seconds) -> Option<Scan> {
         let first = self.crawl.segments.next?;
         let end = self.log.extents_end().min(first + STEP_EXTENTS);
         let is_due = |extent: &Extent| extent.scan_at_s <= now.0 && extent.state != State::Draining;
@@ -91,7 +91,7 @@ impl Engine {
         // Writes during the scan lower it again.
         extent.scan_at_s = NEVER_S;
         let classes = [Class { bytes: 0, earliest_s: NEVER_S }; _];
-        Some(Box::new(Scan { id, birth: extent.birth, offset: 0, all_bytes: 0, classes }))
+        Some(Scan { id, birth: extent.birth, offset: 0, all_bytes: 0, classes })
     }
 
     /// Removes an expired item, or counts one that stays. Dead records count as live, which only brings the next scan forward.
