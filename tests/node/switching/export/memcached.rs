@@ -113,7 +113,10 @@ fn passwords_and_tls_work_at_both_ends() {
     let has_tls = original().is_some_and(|found| Run::of_command(Command::new(&found.program).arg("-h")).text.contains("-Z"));
     let tls = format!("-Z -o ssl_chain_cert=@node.pem,ssl_key=@node.key -l notls:127.0.0.1:{port}");
     let Some(source) = memcached(&authority.expand(&format!("-Y {users} {}", if has_tls { &tls } else { "" }))) else { return };
-    let mut old = Client::new(TcpStream::connect(("127.0.0.1", if has_tls { port } else { source.port })).unwrap());
+    // memcached opens its listeners one after the other, so the first that accepts says nothing of the second.
+    let plain = ("127.0.0.1", if has_tls { port } else { source.port });
+    until(|| TcpStream::connect(plain).is_ok());
+    let mut old = Client::new(TcpStream::connect(plain).unwrap());
     set(&mut old, "login", "0 0", "ann secret");
     set(&mut old, "key", "0 0", "value");
     let node = node(&authority.expand(&format!("-Z --tls_cert @node.pem --tls_key @node.key --requirepass_file {password}")));
