@@ -1,4 +1,4 @@
-//! Commands that tune what is not here: `slabs`, `lru`, `lru_crawler`.
+//! Commands that tune what is not here: `slabs`, `lru`, `lru_crawler`, `extstore`.
 //!
 //! There are no slabs, LRU lists or crawler, so a well-formed line changes nothing and is answered as by a memcached that had
 //! nothing to do; a malformed one gets memcached's error, so that scripts notice their typing mistakes here as there.
@@ -31,7 +31,11 @@ const SLEEP_US_MAX: u32 = 1_000_000;
 /// Most of memory for the hot and the warm list together, in percent. memcached 1.6.
 const PERCENT_MAX: u32 = 80;
 
-/// The answer to a `slabs` or `lru` line, without its line end.
+/// The settings of `extstore` that take a whole number. memcached 1.6, `process_extstore_command`.
+const EXTSTORE_COUNTS: [&str; 8] =
+    ["item_size", "item_age", "low_ttl", "recache_rate", "compact_under", "drop_under", "max_sleep", "drop_unread"];
+
+/// The answer to a `slabs`, `lru` or `extstore` line, without its line end.
 pub fn tune(line: &[u8]) -> &'static str {
     let words: Vec<&str> = words(line).collect();
     match words[..] {
@@ -48,6 +52,11 @@ pub fn tune(line: &[u8]) -> &'static str {
             _ => ERROR,
         },
         ["lru", "temp_ttl", seconds] if seconds.parse::<i32>().is_ok() => OK,
+        ["extstore", "free_memchunks", class, count] if number(class).is_some_and(|class| class <= CLASS_MAX) => {
+            number(count).map_or(ERROR, |_| OK)
+        }
+        ["extstore", "max_frag", value] if value.parse::<f64>().is_ok() => OK,
+        ["extstore", name, value] if EXTSTORE_COUNTS.contains(&name) && number(value).is_some() => OK,
         _ => ERROR,
     }
 }

@@ -9,6 +9,7 @@ use super::mistakes::{Mistake, conflict, wrong};
 use super::settings::Setting;
 use super::units::{number, size};
 use super::values::Values;
+use crate::engine::flash::Regions;
 
 /// The options that only a [`Config`](super::Config) holds. All but the first tune the tier.
 pub(super) const NAMES: &[&str] = &["flash", "flash_write_mb", "flash_compression", "flash_value_min"];
@@ -46,6 +47,9 @@ impl FlashOptions {
             for text in value.split(',') {
                 files.push(FlashFile { replaces_foreign: extended.is_some(), ..FlashFile::parse(text.trim(), options)? });
             }
+        }
+        if let [file @ FlashFile { replaces_foreign: true, .. }] = &mut files[..] {
+            file.enlarge_for(options);
         }
         if !files.is_empty() {
             return Ok(Self { files, ..Self::tuned(values) });
@@ -90,6 +94,17 @@ impl FlashOptions {
 }
 
 impl FlashFile {
+    /// Gives the file of `-o ext_path` the least size for the node's cores, because memcached starts with a smaller one.
+    fn enlarge_for(&mut self, options: &mut Options) {
+        let least_bytes = Regions::count_min(options.cores) * Regions::region_bytes_for(0, options.cores);
+        if self.size_bytes < least_bytes {
+            options
+                .remarks
+                .push(format!("-o ext_path gets {}M, which is the least size for this number of cores", least_bytes >> 20));
+            self.size_bytes = least_bytes;
+        }
+    }
+
     fn parse(text: &str, options: &Options) -> Result<Self, Mistake> {
         let (path, size_text) = text.rsplit_once(':').map_or((None, text), |(path, size)| (Some(path), size));
         let size_bytes = size(size_text).filter(|_| path != Some("")).ok_or_else(|| wrong("flash", text))?;

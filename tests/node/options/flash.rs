@@ -55,6 +55,7 @@ fn a_start_line_of_extstore_gives_a_tier() {
         has(&format!("-o ext_path=/e:64M{bucket}"), r#"path: "/e", size_bytes: 67108864, replaces_foreign: true"#);
     }
     has("-o ext_path=/e:1g,ext_item_size=512,ext_path=/f:1g", r#"replaces_foreign: true }, FlashFile { path: "/f""#);
+    has("--cores 4 -o ext_path=/e:64m", "size_bytes: 83886080");
     has("-o ext_path=/e:1g,ext_item_size=512", "value_bytes_min: 512");
     let inert = "ext_item_age=60,ext_low_ttl=60,ext_page_size=8,ext_wbuf_size=2,ext_threads=4,ext_io_depth=1,ext_recache_rate=0,\
         ext_compact_under=1,ext_drop_under=1,ext_max_sleep=100000,ext_max_frag=0,ext_drop_unread";
