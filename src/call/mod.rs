@@ -25,6 +25,7 @@ pub(crate) mod builtin;
 pub mod databases;
 pub(crate) mod definition;
 pub(crate) mod field_expiry;
+pub(crate) mod frequencies;
 pub(crate) mod glob;
 pub mod images;
 pub mod jobs;
@@ -405,7 +406,7 @@ const DATABASES_USUAL: u8 = 16;
 pub struct Facts {
     /// Seconds since its last use.
     pub idle_s: u32,
-    /// How often it is used, as far as eviction counts it.
+    /// How often it is used, from 0 to 255: the uses that eviction counts, and an estimate for hot keys.
     pub frequency: u32,
     /// Bytes of memory that it takes, its key included.
     pub bytes: usize,

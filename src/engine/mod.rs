@@ -32,6 +32,7 @@ use std::sync::Arc;
 
 use crate::arena::Arena;
 use crate::call::databases::Databases;
+use crate::call::frequencies::Frequencies;
 use crate::call::lookups::Lookups;
 use crate::call::{Large, Random, Registry};
 use crate::command::{Command, Reply};
@@ -202,11 +203,7 @@ pub struct Engine {
     returning: Option<u64>,
     /// Version of the last write, until it is taken.
     written: Option<Version>,
-    /// Tombstones among the records, and their bytes.
-    tombstones: u64,
-    tombstone_bytes: usize,
-    /// The part of those bytes that belongs to kept databases.
-    kept_tombstone_bytes: usize,
+    tombstones: replication::fences::Tombstones,
     fences: replication::fences::Fences,
     /// Evictions, while somebody watches them.
     evictions: Option<Box<Events>>,
@@ -249,6 +246,8 @@ pub struct Engine {
     has_long: bool,
     pub(crate) peers: replication::Peers,
     pub(crate) lookups: Lookups,
+    /// The node's estimates for its hottest keys.
+    pub(crate) frequencies: Option<Arc<Frequencies>>,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -387,9 +386,7 @@ impl Engine {
             walked: None,
             returning: None,
             written: None,
-            tombstones: 0,
-            tombstone_bytes: 0,
-            kept_tombstone_bytes: 0,
+            tombstones: Default::default(),
             fences: replication::fences::Fences::default(),
             evictions: None,
             registry: Registry::none(),
@@ -418,6 +415,7 @@ impl Engine {
             has_long: false,
             peers: replication::Peers::default(),
             lookups: Lookups::default(),
+            frequencies: None,
             statistics: Statistics::default(),
         }
     }
@@ -553,7 +551,7 @@ impl Engine {
     /// The figures now. O(1).
     pub fn statistics(&self) -> Statistics {
         Statistics {
-            items_count: self.index.live as u64 - self.tombstones,
+            items_count: self.index.live as u64 - self.tombstones.count,
             item_bytes: (self.log.live_bytes + self.log.values_bytes()) as u64,
             index_bytes: self.index.bytes() as u64,
             segment_bytes: self.log.held_bytes() as u64,

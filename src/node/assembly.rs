@@ -589,8 +589,10 @@ impl Starter<'_> {
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
         let (conflicts, ring_options) = (self.shared.services.conflicts.clone(), config.ring.clone());
+        let frequencies = Some(self.shared.services.frequencies.clone());
         move || {
-            let engine = engine();
+            let (mut engine, mut observer) = (engine(), Observer::new(delimiter, detail));
+            (engine.frequencies, observer.frequencies) = (frequencies.clone(), frequencies);
             CoreDeps {
                 shard: Shard {
                     cluster: plan.as_ref().and_then(|plan| {
@@ -600,7 +602,7 @@ impl Starter<'_> {
                         ring_options.configure(&mut cluster);
                         Some(Box::new(cluster))
                     }),
-                    observer: Observer::new(delimiter, detail),
+                    observer,
                     ..Shard::new(ShardId(index), routes, engine)
                 },
                 peer_setup: plan.map(|plan| plan.setup),

@@ -12,6 +12,9 @@
 //!
 //! Lives here: what is noted of a command. Not here: who asked (`node::control`), how it is printed (`node::memcached::stats`, `node::memcached::watch`).
 
+use std::sync::Arc;
+
+use crate::call::frequencies::Frequencies;
 use crate::command::{Command, Error, Reply, Store, StoreMode, Verb};
 use crate::key::KeyBuffer;
 use crate::time::{Expiry, Exptime, Timestamp};
@@ -44,6 +47,10 @@ pub struct Observer {
     pub top: TopKeys,
     /// Commands until the one that is a sample for `top`; `None` between samples.
     sampling: Option<u8>,
+    /// The commands for which the next sample stands.
+    pub(crate) sample_weight: u32,
+    /// The node's table, which gets the samples too.
+    pub(crate) frequencies: Option<Arc<Frequencies>>,
 }
 
 /// Who sent a command, as far as `watch` tells it.
@@ -131,6 +138,9 @@ impl Observer {
         }
         let mut buffer = KeyBuffer::new();
         let Some(key) = command.key.decode(&mut buffer) else { return };
+        if let Some(frequencies) = self.frequencies.as_ref().filter(|_| is_sample) {
+            frequencies.note(key.whole_hash(), self.sample_weight, now);
+        }
         let key = crate::key::Key { bytes: crate::key::unescaped(key.bytes), ..key };
         if is_sample {
             self.top.note_routed(&key, matches!(command.verb, Verb::Get(_)), now.seconds().0);

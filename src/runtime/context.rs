@@ -176,7 +176,7 @@ impl Context {
         self.unsampled += commands + 1;
         let has_paused = self.ns >= self.sampled_ns + limits::TOP_KEYS_PAUSE_NS;
         if self.unsampled >= limits::TOP_KEYS_SAMPLE || (has_paused && self.unsampled >= limits::TOP_KEYS_SAMPLE_MIN) {
-            (self.unsampled, self.sampled_ns) = (0, self.ns);
+            (self.shard.observer.sample_weight, self.sampled_ns) = (std::mem::take(&mut self.unsampled), self.ns);
             // Not always the first of a turn: a client that asks in a fixed order would show always the same key.
             // The clock's low bits are mixed, because it may count in even steps.
             let drawn = Random(self.ns + took_ns).number();

@@ -285,7 +285,7 @@ impl Engine {
 
     /// Whether tombstones take more than their share of the memory.
     fn has_many_tombstones(&self) -> bool {
-        self.tombstone_bytes > self.share_bytes() / TOMBSTONES_PART
+        self.tombstones.bytes > self.share_bytes() / TOMBSTONES_PART
     }
 
     /// The hash of the record at a location.

@@ -146,7 +146,7 @@ impl Engine {
             0 => self.spills_beside(self.options.core),
             _ => !matches!(self.readiness_now(true), Readiness::Hindered(_)),
         };
-        self.tombstones > 0
+        self.tombstones.count > 0
             && !self.has_many_tombstones()
             && can_spill
             && self.counts.places().all(|place| self.numbers.is_kept(place))

@@ -36,6 +36,15 @@ pub(crate) struct FenceId {
 #[derive(Default)]
 pub(in crate::engine) struct Fences([Box<[Version]>; 2]);
 
+/// The tombstones among one shard's records.
+#[derive(Default)]
+pub(in crate::engine) struct Tombstones {
+    pub count: u64,
+    pub bytes: usize,
+    /// The part of `bytes` that belongs to kept databases.
+    kept_bytes: usize,
+}
+
 impl Fences {
     /// The fences that are set.
     pub(in crate::engine) fn iter(&self) -> impl Iterator<Item = (FenceId, Version)> + '_ {
@@ -106,26 +115,26 @@ impl Engine {
     /// Whether a tombstone outlasts evictions and its expiry: its key may not be evicted, and another node may lack it.
     pub(in crate::engine) fn retains_tombstone(&self, record: Record<'_>) -> bool {
         let bytes = match self.options.eviction_disabled {
-            true => self.tombstone_bytes,
-            false if self.deletes_kept(record.key()) => self.kept_tombstone_bytes,
+            true => self.tombstones.bytes,
+            false if self.deletes_kept(record.key()) => self.tombstones.kept_bytes,
             false => return false,
         };
         record.version() > self.settled && bytes <= self.share_bytes() / RETAINED_PART
     }
 
     pub(in crate::engine) fn count_tombstone(&mut self, key: &[u8], bytes: usize) {
-        self.tombstones += 1;
-        self.tombstone_bytes += bytes;
-        self.kept_tombstone_bytes += if self.deletes_kept(key) { bytes } else { 0 };
+        self.tombstones.count += 1;
+        self.tombstones.bytes += bytes;
+        self.tombstones.kept_bytes += if self.deletes_kept(key) { bytes } else { 0 };
     }
 
     pub(in crate::engine) fn uncount_tombstone(&mut self, location: Location) {
         let record = self.log.record(location);
-        self.tombstones -= 1;
-        self.tombstone_bytes -= record.record_bytes();
+        self.tombstones.count -= 1;
+        self.tombstones.bytes -= record.record_bytes();
         if self.deletes_kept(record.key()) {
             // A program may name its kept databases after the first deletes.
-            self.kept_tombstone_bytes = self.kept_tombstone_bytes.saturating_sub(record.record_bytes());
+            self.tombstones.kept_bytes = self.tombstones.kept_bytes.saturating_sub(record.record_bytes());
         }
     }
 

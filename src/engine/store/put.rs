@@ -125,7 +125,7 @@ impl Engine {
             self.make_room(need, now)?;
             return Err(Refusal::Again);
         }
-        if write.found.is_none() && self.tombstones > 0 {
+        if write.found.is_none() && self.tombstones.count > 0 {
             self.clear_tombstone(write.hash, write.key);
         }
         if (self.may_refuse || self.has_flash()) && write.found.is_none() {

@@ -119,6 +119,7 @@ pub struct Services {
     pub(crate) scripts: Arc<Scripts>,
     /// The hits and misses of commands on copies.
     pub(crate) lookups: Arc<crate::call::lookups::Lookups>,
+    pub(crate) frequencies: Arc<crate::call::frequencies::Frequencies>,
     /// The jobs of the program that embeds the node.
     pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
     /// `--note`.
@@ -239,6 +240,7 @@ impl Services {
             has_nodes: AtomicBool::new(is_ring),
             scripts,
             lookups: Arc::default(),
+            frequencies: Arc::default(),
             jobs: Arc::default(),
             note: Default::default(),
             slots: Default::default(),

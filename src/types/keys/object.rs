@@ -73,7 +73,7 @@ pub(super) fn help(work: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
         "ENCODING <key>",
         "    How Redis would keep the value.",
         "FREQ <key>",
-        "    How often the key is used, as eviction counts it.",
+        "    How often the key is used, from 0 to 255.",
         "IDLETIME <key>",
         "    Seconds since the last use of the key.",
         "REFCOUNT <key>",

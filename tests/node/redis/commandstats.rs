@@ -1,6 +1,6 @@
 //! What `INFO` counts of the commands of Redis clients.
 //!
-//! Lives here: commands that wait, transactions and scripts, and the totals. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
+//! Lives here: commands that wait, transactions and scripts, the totals, and the uses of a key. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
 
 use support::node::Node;
 use support::redis::Redis;
@@ -141,5 +141,19 @@ fn the_commands_of_other_threads_are_timed() {
     ] {
         client.ask(&format!("SLOWLOG RESET; {commands}"));
         assert_eq!(client.ask("SLOWLOG GET").matches(entry).count(), 1, "{commands}");
+    }
+}
+
+/// Symptom: `redis-cli --hotkeys` named wrong keys, because 3,000 reads counted no more than 5.
+#[test]
+fn object_freq_tells_a_hot_key_from_one_that_is_merely_used() {
+    let server = Node::start(&["--cores", "3"]);
+    let mut client = connect(&server);
+    for database in [0, 5] {
+        client.ask(&format!("SELECT {database}; MSET hot 1 cool 1; {}", ["GET cool"; 5].join("; ")));
+        (0..300).for_each(|_| _ = client.ask(&["GET hot"; 100].join("; ")));
+        let [hot, cool] = ["hot", "cool"].map(|key| connect(&server).ask(&format!("SELECT {database}; OBJECT FREQ {key}")));
+        let [hot, cool] = [hot, cool].map(|answer| answer["OK; ".len()..].parse::<u8>().unwrap());
+        assert!(hot > 30 && (1..20).contains(&cool), "database {database}: {hot} and {cool}");
     }
 }

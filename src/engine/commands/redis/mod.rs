@@ -710,9 +710,10 @@ impl Keys for Here<'_> {
         let (_, found) = self.find(&key)?;
         let slot = self.engine.index.slot(found.place);
         let item = self.engine.item(slot, self.now.seconds());
+        let steps = self.engine.frequencies.as_ref().map_or(0, |table| table.steps(key.whole_hash(), self.now));
         Some(Facts {
             idle_s: item.idle_s,
-            frequency: slot.frequency(),
+            frequency: (slot.frequency() + steps).min(u8::MAX.into()),
             bytes: self.engine.footprint_bytes(found.location) + SLOT_BYTES,
         })
     }
