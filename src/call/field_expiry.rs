@@ -10,6 +10,8 @@ use super::{Content, Deadline, Fault, Large};
 pub(crate) struct FieldExpiry {
     /// O(1) for a structure, O(length) for a packed form.
     pub deadlines: fn(&Content<'_>) -> Deadlines,
+    /// Appends a packed form that has the key's deadline, and no field.
+    pub pack_empty: fn(key: Deadline, packed: &mut Vec<u8>),
     /// Returns a packed form without the fields that have expired at `now_ms`.
     pub purge_packed: fn(packed: &[u8], now_ms: u64) -> Vec<u8>,
     /// Removes at most `count_max` such fields from a structure, the earliest first.

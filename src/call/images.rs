@@ -6,7 +6,7 @@
 //!
 //! Lives here: keys in a plain map, and which of them have changed. Not here: how copies come and go (`runtime`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::jobs::Jobs;
@@ -35,6 +35,8 @@ pub struct Images {
     pub tells_changes: bool,
     /// All changes of a key since it was brought, where they are known.
     changes: HashMap<Box<[u8]>, Vec<u8>, ahash::RandomState>,
+    /// The keys that were brought without their values, and have got no other value since.
+    valueless: HashSet<Box<[u8]>, ahash::RandomState>,
     /// The jobs that may run on these keys.
     pub(crate) jobs: Option<Arc<Jobs>>,
     pub(crate) subscribers: Option<Arc<Subscribers>>,
@@ -159,7 +161,24 @@ impl Images {
     /// Brings what a key has.
     pub fn bring(&mut self, key: &[u8], value: Option<Value>) {
         self.note_changes(key, None);
-        self.images.insert(key.into(), Image { value, is_changed: false });
+        self.replace(key, Image { value, is_changed: false });
+    }
+
+    /// Notes that a key was brought without its value. Commands may replace or delete it, or change its expiry.
+    pub(crate) fn note_valueless(&mut self, key: &[u8]) {
+        self.valueless.insert(key.into());
+    }
+
+    /// Whether a key still stands for a value that was not brought.
+    pub(crate) fn is_valueless(&self, key: &[u8]) -> bool {
+        self.valueless.contains(key)
+    }
+
+    fn replace(&mut self, key: &[u8], image: Image) -> Option<Image> {
+        if !self.valueless.is_empty() {
+            self.valueless.remove(key);
+        }
+        self.images.insert(key.into(), image)
     }
 
     /// All keys that were brought or written.
@@ -208,7 +227,7 @@ impl Images {
     /// Removes a key, and hands its value over without a copy.
     pub(crate) fn hand_over(&mut self, key: &[u8]) -> Option<Value> {
         self.note_written(key);
-        self.images.insert(key.into(), Image { value: None, is_changed: true })?.value
+        self.replace(key, Image { value: None, is_changed: true })?.value
     }
 
     /// Whether a key may get a value of this kind.
@@ -222,7 +241,7 @@ impl Images {
         let Some(line) = saved.refusal.or(outline.refusal(saved.accepts)) else { return Ok(()) };
         if self.there(key).is_some_and(|value| value.kind != Kind::STRING) {
             // A ring has lent only a copy, and would send its removal to the upstream.
-            self.images.insert(key.into(), Image { value: None, is_changed: !self.saves_deletes });
+            self.replace(key, Image { value: None, is_changed: !self.saves_deletes });
         }
         Err(Fault::Line(line))
     }
@@ -240,13 +259,14 @@ impl Images {
     /// Gives a key the value that another database has handed over.
     pub(crate) fn take_over(&mut self, key: &[u8], value: Option<Value>) {
         self.note_changes(key, None);
-        self.images.insert(key.into(), Image { value, is_changed: true });
+        self.replace(key, Image { value, is_changed: true });
     }
 
     /// Forgets everything.
     pub fn clear(&mut self) {
         self.images.clear();
         self.changes.clear();
+        self.valueless.clear();
     }
 
     fn there(&mut self, key: &[u8]) -> Option<&mut Value> {
@@ -357,7 +377,7 @@ impl Keys for Images {
         let Put { kind, deadline, client_flags, .. } = put;
         let version = self.next_version();
         let value = Some(Value { kind, form, deadline, client_flags, version });
-        self.images.insert(key.into(), Image { value, is_changed: true });
+        self.replace(key, Image { value, is_changed: true });
         Ok(())
     }
 
@@ -382,7 +402,7 @@ impl Keys for Images {
         let was_there = self.there(key).is_some();
         self.note_written(key);
         if was_there || self.saves_deletes {
-            self.images.insert(key.into(), Image { value: None, is_changed: true });
+            self.replace(key, Image { value: None, is_changed: true });
         }
         was_there
     }
@@ -414,8 +434,8 @@ impl Keys for Images {
         value.version = version;
         self.note_changes(target, None);
         [key, target].into_iter().for_each(|key| self.note_written(key));
-        let gone = self.images.insert(key.into(), Image { value: None, is_changed: true });
-        self.images.insert(target.into(), Image { is_changed: true, ..gone.unwrap_or_default() });
+        let gone = self.replace(key, Image { value: None, is_changed: true });
+        self.replace(target, Image { is_changed: true, ..gone.unwrap_or_default() });
         Ok(true)
     }
 

@@ -498,6 +498,7 @@ impl Turn<'_> {
     fn run_timers(&mut self) {
         standstill::notice(self);
         outside::look(self);
+        flash::repair::ask_for_damaged(self);
         majority::note_contested(self);
         conflicts::tick(self);
         self.cluster.hints.note_evicted(self.engine.evicted_count());

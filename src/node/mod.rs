@@ -237,7 +237,7 @@ impl Node {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
-        drop(flash);
+        result = result.and(flash.map_or(Ok(()), |flash| flash.rescue()));
         self.ordered.take().into_iter().for_each(|ordered| ordered.stop(&self.cores.shared));
         self.job_threads.stop(&self.cores);
         self.cores.shared.services.upstreams.stop();

@@ -27,6 +27,7 @@ pub(crate) mod replay;
 pub(crate) mod upstream;
 
 pub use disk::{Disk, LoadError, Loaded, Loader, Saver};
+pub(crate) use disk::{LastStubs, Removals, Role};
 
 old_paths!(shard);
 

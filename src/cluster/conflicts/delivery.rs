@@ -16,6 +16,7 @@ use super::losers::{Passing, has_room, keep, note_loss, push};
 use super::report::Loss;
 use super::runs::open_link;
 use super::upgrades::lacks_losers;
+use super::waiting::WaitingLoser;
 use super::{records, store};
 use crate::buffer::Buffer;
 use crate::call::losers::{self, Sibling};
@@ -45,9 +46,9 @@ fn hand_over(turn: &mut Turn<'_>, judge: PeerId, key: &Key<'_>, version: Version
     let here = is_here.then(|| losers::encode(&turn.engine.copy_of(key, turn.now)?, bytes_max)).flatten();
     // The lookup may have found that the item's record is deleted.
     records::tick(turn);
-    let loser = here.or_else(|| turn.cluster.splits.replaced.find(key.bytes, version..=version)?.1);
+    let loser = here.or_else(|| turn.cluster.splits.replaced.find(turn.engine, key.bytes, version..=version)?.1);
     let loser = loser.filter(|_| has_room(turn)).unwrap_or_default();
-    push(turn, Passing { key: key.bytes.into(), version, loser, judge: Some(judge), is_under_way: false, since: turn.at });
+    push(turn, key.bytes, version, loser, Some(judge));
 }
 
 /// Passes some losers on, and gives up on those that stand-ins have not sent.
@@ -68,8 +69,10 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
         // Leases are asked for while something waits for them.
         turn.cluster.active_now(at);
     }
+    let mut reads_left = READS_PER_TICK_MAX;
     for serial in serials {
-        if let Some(passing) = turn.cluster.splits.losers.remove(serial).and_then(|passing| pass(turn, serial, passing)) {
+        let passing = turn.cluster.splits.losers.remove(serial).and_then(|passing| recall(turn, passing, &mut reads_left));
+        if let Some(passing) = passing.and_then(|passing| pass(turn, serial, passing)) {
             turn.cluster.splits.losers.insert(serial, passing);
         }
     }
@@ -78,20 +81,21 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
 
 /// Sends or stores a loser. Returns it if it must stay in the queue.
 fn pass(turn: &mut Turn<'_>, serial: u64, mut passing: Passing) -> Option<Passing> {
+    let WaitingLoser::Memory(loser) = &mut passing.loser else { return Some(passing) };
     let (key, is_late) = (Key::new(&passing.key), turn.at >= passing.since + PATIENCE_MS);
     let judge = passing.judge.filter(|&judge| !is_late && turn.cluster.view.has(judge) && !lacks_losers(turn, judge));
     let Some(node) = judge.or_else(|| coordinator_of(turn, key.hash).filter(|_| !is_late)) else {
-        let is_done = passing.loser.is_empty() || store::add(turn, &key, &passing.loser, passing.since);
+        let is_done = loser.is_empty() || store::add(turn, &key, loser, passing.since);
         return (!is_done).then_some(passing);
     };
-    match (turn.cluster.links.fit(node, passing.loser.len()), open_link(turn, node, key.hash)) {
-        (Fit::TooLong, _) if judge.is_some() => passing.loser.clear(),
+    match (turn.cluster.links.fit(node, loser.len()), open_link(turn, node, key.hash)) {
+        (Fit::TooLong, _) if judge.is_some() => loser.clear(),
         (Fit::TooLong, _) => {
             note_loss(turn, key.bytes, Loss::TooLarge);
             return None;
         }
         (Fit::Fits, Some(link)) if !turn.cluster.requests.is_full() => {
-            let request = Request::with_value(link, Kind::Versions, Value::Bytes(&passing.loser), Purpose::Loser(serial));
+            let request = Request::with_value(link, Kind::Versions, Value::Bytes(loser), Purpose::Loser(serial));
             let moment = turn.moment();
             turn.cluster
                 .send(request.with_flags(LOSER), moment, |meta| frame::write_version_of(key.bytes, passing.version, meta));
@@ -100,6 +104,21 @@ fn pass(turn: &mut Turn<'_>, serial: u64, mut passing: Passing) -> Option<Passin
         _ => {}
     }
     Some(passing)
+}
+
+/// Returns a loser from flash to memory if the queue has room. Its timeouts begin then.
+fn recall(turn: &mut Turn<'_>, passing: Passing, reads_left: &mut usize) -> Option<Passing> {
+    let is_crowded = turn.cluster.splits.losers.value_bytes > turn.engine.losers_bytes_max() / 2;
+    if matches!(passing.loser, WaitingLoser::Memory(_)) || is_crowded || *reads_left == 0 {
+        return Some(passing);
+    }
+    *reads_left -= 1;
+    let loser = passing.loser.read(turn.engine);
+    if loser.is_none() && passing.judge.is_none() {
+        note_loss(turn, &passing.key, Loss::Unreadable);
+        return None;
+    }
+    Some(Passing { loser: WaitingLoser::Memory(loser.unwrap_or_default()), since: turn.at, ..passing })
 }
 
 /// The first node that ranks before this one, is not away, and keeps losers.
@@ -155,5 +174,7 @@ const LOSER: u8 = 0x20;
 const GARBLED: FrameError = FrameError("a loser of a conflict that is none");
 /// Allows 25,600 losers a second: more than a hint replay delivers by default.
 const PASSED_PER_TICK_MAX: usize = 256;
+/// The core waits for each read of flash.
+const READS_PER_TICK_MAX: usize = 32;
 /// Time for which a judge waits for a loser, in milliseconds. A loser that no other node has taken by then is stored where it is.
 const PATIENCE_MS: u64 = 60_000;

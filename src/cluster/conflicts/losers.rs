@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::report::Loss;
 use super::runs::Written;
 use super::upgrades::lacks_losers;
+use super::waiting::WaitingLoser;
 use crate::call::losers;
 use crate::cluster::Turn;
 use crate::cluster::view::PeerId;
@@ -29,7 +30,9 @@ pub(super) struct Losers {
     serial: u64,
     /// The serial number at which the next tick goes on.
     pub next: u64,
+    /// The memory of the queue, and the part of it that the losers' own bytes take.
     bytes: usize,
+    pub value_bytes: usize,
     /// The writes that stand-ins were asked for, each with the time of its verdict.
     pub wanted: HashMap<(Box<[u8]>, Version), Monotonic, ahash::RandomState>,
     pub swept_at: Monotonic,
@@ -40,7 +43,7 @@ pub(super) struct Passing {
     pub key: Box<[u8]>,
     pub version: Version,
     /// Empty if the value is gone, which only its judge is told.
-    pub loser: Vec<u8>,
+    pub loser: WaitingLoser,
     /// The node that has asked for it, and counts its loss.
     pub judge: Option<PeerId>,
     pub is_under_way: bool,
@@ -58,12 +61,16 @@ impl Losers {
     }
 
     pub fn insert(&mut self, serial: u64, passing: Passing) {
-        self.bytes += ENTRY_BYTES + passing.key.len() + passing.loser.len();
+        self.bytes += ENTRY_BYTES + passing.key.len() + passing.loser.memory_bytes();
+        self.value_bytes += passing.loser.memory_bytes();
         self.queue.insert(serial, passing);
     }
 
     pub fn remove(&mut self, serial: u64) -> Option<Passing> {
-        self.queue.remove(&serial).inspect(|passing| self.bytes -= ENTRY_BYTES + passing.key.len() + passing.loser.len())
+        let passing = self.queue.remove(&serial)?;
+        self.bytes -= ENTRY_BYTES + passing.key.len() + passing.loser.memory_bytes();
+        self.value_bytes -= passing.loser.memory_bytes();
+        Some(passing)
     }
 }
 
@@ -85,7 +92,7 @@ pub(super) fn on_verdict(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, Ver
     let (versions, bytes_max) = (ours.version..=theirs.version.previous(), turn.engine.item_bytes_max() as usize);
     let here = turn.engine.header_of(key, turn.now).map_or(Version::NONE, |here| here.version);
     let replaced = &mut turn.cluster.splits.replaced;
-    let (version, loser) = match replaced.find(key.bytes, versions.clone()) {
+    let (version, loser) = match replaced.find(turn.engine, key.bytes, versions.clone()) {
         Some(found) => found,
         None if versions.contains(&here) => {
             (here, turn.engine.copy_of(key, turn.now).and_then(|here| losers::encode(&here, bytes_max)))
@@ -118,9 +125,7 @@ pub(super) fn keep(turn: &mut Turn<'_>, key: &[u8], version: Version, loser: Opt
     match loser {
         None => note_loss(turn, key, Loss::Gone),
         Some(_) if !has_room(turn) => note_loss(turn, key, Loss::NoMemory),
-        Some(loser) => {
-            push(turn, Passing { key: key.into(), version, loser, judge: None, is_under_way: false, since: turn.at })
-        }
+        Some(loser) => push(turn, key, version, loser, None),
     }
 }
 
@@ -128,8 +133,10 @@ pub(super) fn has_room(turn: &Turn<'_>) -> bool {
     turn.cluster.splits.losers.bytes < turn.engine.losers_bytes_max()
 }
 
-pub(super) fn push(turn: &mut Turn<'_>, passing: Passing) {
+pub(super) fn push(turn: &mut Turn<'_>, key: &[u8], version: Version, loser: Vec<u8>, judge: Option<PeerId>) {
     let losers = &mut turn.cluster.splits.losers;
+    let loser = WaitingLoser::new(turn.engine, loser, losers.bytes);
+    let passing = Passing { key: key.into(), version, loser, judge, is_under_way: false, since: turn.at };
     losers.serial += 1;
     losers.insert(losers.serial, passing);
 }

@@ -15,7 +15,7 @@
 //! Lives here: the verdict. Not here: times without a link (`absences`), a stand-in's writes (`runs`), both after a restart (`restored`), deleted records (`records`), counts and names (`report`), the
 //! delete that may follow (`reload`), which version wins (`engine::replication`). With `--conflicts keep`, `replaced` holds a write until
 //! its verdict, `losers` queues a loser, `delivery` brings it to its coordinator, `store` writes it there, `held` counts it,
-//! `commands` serves its readers, and `upgrades` looks after nodes of older releases.
+//! `waiting` has its bytes meanwhile, `commands` serves its readers, and `upgrades` looks after nodes of older releases.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -51,6 +51,7 @@ mod restored;
 mod runs;
 mod store;
 mod upgrades;
+mod waiting;
 
 pub(crate) use self::report::Conflict;
 pub use self::report::Conflicts;

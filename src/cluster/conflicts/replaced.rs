@@ -12,9 +12,11 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
+use super::waiting::WaitingLoser;
 use crate::call;
 use crate::cluster::Turn;
 use crate::cluster::mistakes::planted;
+use crate::engine::Engine;
 use crate::key::Key;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -32,7 +34,7 @@ pub(super) struct Replaced {
 struct Write {
     version: Version,
     /// `None` if the value is too large, or had no room.
-    loser: Option<Vec<u8>>,
+    loser: Option<WaitingLoser>,
     /// The runs that end with this write and have no answer yet.
     runs_count: usize,
     /// This core may judge another node's run against this write.
@@ -42,15 +44,20 @@ struct Write {
 
 impl Write {
     fn bytes(&self, key: &[u8]) -> usize {
-        ENTRY_BYTES + key.len() + self.loser.as_ref().map_or(0, Vec::len)
+        ENTRY_BYTES + key.len() + self.loser.as_ref().map_or(0, WaitingLoser::memory_bytes)
     }
 }
 
 impl Replaced {
     /// The last write of a key among these versions: its version, and its bytes as a loser if they were kept.
-    pub fn find(&self, key: &[u8], versions: RangeInclusive<Version>) -> Option<(Version, Option<Vec<u8>>)> {
+    pub fn find(
+        &self,
+        engine: &mut Engine,
+        key: &[u8],
+        versions: RangeInclusive<Version>,
+    ) -> Option<(Version, Option<Vec<u8>>)> {
         let write = self.by_key.get(key)?.iter().rfind(|write| versions.contains(&write.version))?;
-        Some((write.version, write.loser.clone()))
+        Some((write.version, write.loser.as_ref().and_then(|loser| loser.read(engine))))
     }
 
     /// A run that ends with this write was answered.
@@ -124,7 +131,8 @@ pub(super) fn add(turn: &mut Turn<'_>, key: &Key<'_>, version: Version, encode: 
         turn.cluster.splits.replaced.has_gaps = true;
         return;
     };
-    let loser = encode(turn).filter(|loser| loser.len() <= room_bytes);
+    let loser = encode(turn).map(|loser| WaitingLoser::new(turn.engine, loser, turn.cluster.splits.replaced.bytes));
+    let loser = loser.filter(|loser| loser.memory_bytes() <= room_bytes);
     let (write, replaced) =
         (Write { version, loser, runs_count, is_judged_here, since: turn.at }, &mut turn.cluster.splits.replaced);
     replaced.bytes += write.bytes(key.bytes);

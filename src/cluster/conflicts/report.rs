@@ -71,6 +71,7 @@ pub(super) enum Loss {
     KeyFull,
     CoreFull,
     NoMemory,
+    Unreadable,
 }
 
 impl Loss {
@@ -86,6 +87,7 @@ impl Loss {
             Self::KeyFull => "the key has as many losers as it may; resolve it",
             Self::CoreFull => "its core holds as many losers as it may; resolve the keys that CONFLICT LIST shows",
             Self::NoMemory => "there is no memory for it; raise --memory_size",
+            Self::Unreadable => "it or another loser of its key cannot be read from --flash; check that disk",
         }
     }
 }

@@ -41,8 +41,7 @@ pub(super) fn add(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8], since: M
 fn write(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8]) -> Result<(), Loss> {
     let mut buffer = KeyBuffer::new();
     let key = Key::in_database(subject.bytes, losers::PLACE, &mut buffer).ok_or(Loss::TooLarge)?;
-    let before = turn.engine.header_of(&key, turn.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec());
-    let mut list = before.unwrap_or_default();
+    let mut list = turn.engine.read_losers(&key, turn.now).map_err(|_| Loss::Unreadable)?.unwrap_or_default();
     let version = read_all(loser).next().map_or(0, |sibling| sibling.version);
     // A write can lose twice, and its frame can come twice. A flush since the write would have removed it as a winner too.
     if read_all(&list).any(|sibling| sibling.version == version) || version < turn.engine.fence().bits() {
@@ -54,7 +53,7 @@ fn write(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8]) -> Result<(), Los
     } else if read_all(&list).count() >= LOSERS_PER_KEY_MAX {
         return Err(Loss::KeyFull);
     } else if (list.is_empty() && turn.engine.losers_count() >= KEYS_MAX)
-        || turn.cluster.splits.held.bytes + more_bytes > turn.engine.losers_bytes_max()
+        || turn.cluster.splits.held.bytes + more_bytes > turn.engine.losers_bytes_max() + turn.engine.flash_losers_bytes_max()
     {
         return Err(Loss::CoreFull);
     }

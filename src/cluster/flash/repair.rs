@@ -63,6 +63,15 @@ pub(super) fn ask(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     waiting_count > 0
 }
 
+/// Begins the repairs of the keys that the scrub has found, and leaves most of the window to those of clients.
+pub(in crate::cluster) fn ask_for_damaged(turn: &mut Turn<'_>) {
+    while turn.cluster.flash.repairs.0.len() < limits::PEER_WINDOW as usize / 4
+        && let Some(key) = turn.engine.take_damaged_key()
+    {
+        ask(turn, &Key::new(&key));
+    }
+}
+
 /// Ends the repair of a key whose value is at hand again. The work that waits for it continues in this turn's tick.
 pub(in crate::cluster) fn end(turn: &mut Turn<'_>, key: &Key<'_>) {
     turn.cluster.flash.repairs.0.remove(key.bytes);

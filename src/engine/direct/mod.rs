@@ -37,7 +37,7 @@ pub(crate) use exposed::{Exposed, Misses};
 use exposed::{Rules, StripeSet};
 pub(crate) use loans::LoanStart;
 pub use mistakes::DirectMistake;
-pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, guess_value_bytes, prefetch_line};
+pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, guess_copied_bytes, prefetch_line};
 use uses::Read;
 
 /// The writer's state of a shard that other cores read.

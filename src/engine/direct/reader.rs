@@ -245,13 +245,13 @@ pub(crate) fn prefetch_line(shard: &Exposed, key: &Key<'_>) -> u64 {
     hash
 }
 
-/// The length of a stored key's value, 0 for a miss. It is not validated, so that it works while the key is being written, and may then
+/// The bytes that a get of a stored key copies, 0 for a miss. It is not validated, so that it works while the key is being written, and may then
 /// be wrong. `None` if only the owner knows it.
-pub(crate) fn guess_value_bytes(shard: &Exposed, key: &Key<'_>) -> Option<usize> {
+pub(crate) fn guess_copied_bytes(shard: &Exposed, key: &Key<'_>) -> Option<usize> {
     let Some(slot) = shard.index.first_match(shard.hasher.hash(key), shard.lines_count())? else { return Some(0) };
     // SAFETY: a source has the bytes of a front.
     let front: Front = unsafe { load_racy(Source::at(shard, slot.location())?.start) };
-    item::value_bytes_by_front(front.as_flattened())
+    item::copied_bytes_by_front(front.as_flattened())
 }
 
 /// Whether the shard's rules let this reader answer. Valid only under an unchanged gate.

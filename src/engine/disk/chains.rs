@@ -148,8 +148,7 @@ impl Engine {
             }
             Ok(false) => false,
             Err(_) => {
-                self.journal.has_lost_precious |= is_precious;
-                self.skip(&replica.key);
+                self.give_up_changes(&replica.key);
                 false
             }
         }

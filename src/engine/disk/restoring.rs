@@ -4,8 +4,9 @@
 //! and a ring may replace an item with an older tombstone. Recovery never waits for other cores to free memory, because they may
 //! not tick yet. It overdraws the memory limit instead.
 //!
-//! A replay of stubs cannot spill, because no region is known to be free before all cores have loaded. It needs little more memory
+//! A replay of stubs does not spill, because no region is known to be free before all cores have loaded. It needs little more memory
 //! than the run did: the stub of a value follows as soon as its buffer was written. That excess is spilled after the start.
+//! With less memory than the run had, the node frees the regions that no record names, and the replay spills into them.
 //!
 //! Lives here: the engine's part of recovery, and which items fit.
 //! Not here: files, other core counts, moved databases (`shard::Loader`).
@@ -88,8 +89,9 @@ impl Engine {
 
     /// Restores an item from a record whose value is its stub. `None` if that names no place in this engine's flash tier.
     pub(crate) fn restore_stub(&mut self, replica: &Replica<'_>) -> Option<Restored> {
-        let Value::Bytes(bytes) = replica.value else { return None };
-        let stub = Stub::decode(bytes).filter(|_| !replica.tombstone && replica.typing.kind != Kind::EXPIRING_HASH)?;
+        let is_sound =
+            |stub: &Stub| !replica.tombstone && stub.deadlines.is_some() == (replica.typing.kind == Kind::EXPIRING_HASH);
+        let stub = Stub::of_value(replica.value).filter(is_sound)?;
         let is_held = self.hold_region_of(&stub, self.is_precious(&replica.key), replica.version.given_at());
         is_held.then(|| self.restore(replica, Some(stub)))
     }
@@ -98,7 +100,13 @@ impl Engine {
     pub(in crate::engine) fn defers_eviction(&self) -> bool {
         // The buffers are still empty, and the values that the run had in them are whole.
         let excess_bytes_max = || self.overdraft_bytes_max() + self.flash_buffers_bytes();
-        self.journal.is_loading && self.awaits_regions() && self.arena.excess_bytes() < excess_bytes_max()
+        self.journal.is_loading && self.cannot_spill_yet() && self.arena.excess_bytes() < excess_bytes_max()
+    }
+
+    /// Whether a replay that cannot spill needs more memory than that of an unchanged node would.
+    pub(crate) fn needs_regions_early(&mut self) -> bool {
+        self.note_kept();
+        self.cannot_spill_yet() && self.overdrawn_bytes() > self.overdraft_bytes_max() / 2 + self.flash_buffers_bytes()
     }
 
     #[inline]
@@ -252,10 +260,15 @@ impl Engine {
             engine.merge_changes(replica, base, engine.now)
         });
         if merged != Some(Merge::Taken) {
-            self.journal.has_lost_precious |= self.is_precious(&replica.key);
-            self.skip(&replica.key);
+            self.give_up_changes(&replica.key);
         }
         merged == Some(Merge::Taken)
+    }
+
+    /// Leaves out an item whose logged changes cannot be applied.
+    pub(super) fn give_up_changes(&mut self, key: &Key<'_>) {
+        self.journal.has_lost_precious |= self.is_precious(key);
+        self.skip(key);
     }
 
     /// Expires an item that the replay has kept past its expiry. The log gets an entry, or each later replay would keep it too.

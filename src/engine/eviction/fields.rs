@@ -6,6 +6,7 @@
 //!
 //! No reader sees an expired field, so a purge changes no content. It keeps the item's version, and neither other nodes nor the log
 //! hear of it: each copy purges itself by its own clock. A structure stays a structure, because the changes that follow build on it.
+//! A hash on flash has its first deadline in its stub, and returns to memory for the purge.
 //!
 //! Lives here: the schedule and the purge. Not here: the bytes of such hashes, and the reasons (`types::hash::expiring`).
 
@@ -142,9 +143,12 @@ impl Engine {
     }
 
     /// `None` for an item of another kind.
-    fn deadlines_at(&self, location: Location) -> Option<Deadlines> {
+    pub(in crate::engine) fn deadlines_at(&self, location: Location) -> Option<Deadlines> {
         let record = self.log.record(location);
         let expiry = self.registry.field_expiry().filter(|_| record.typing().kind == Kind::EXPIRING_HASH)?;
+        if let Some(stub) = record.stub() {
+            return stub.deadlines.map(Into::into);
+        }
         Some(match self.log.value(record) {
             Value::Bytes(packed) => (expiry.deadlines)(&Content::Packed(packed)),
             Value::Large(large) => (expiry.deadlines)(&Content::Large(large)),
@@ -172,6 +176,11 @@ impl Engine {
                 None => self.fields.set(hash, None, &self.arena),
                 Some(found) if self.log.lacks_large(found.location) => {}
                 Some(found) if self.is_dead(found.location, now) => self.remove_unreadable(found, hash, now.seconds()),
+                Some(found) if self.log.record(found.location).stub().is_some() => {
+                    self.fields.set(hash, Some(now.unix_ms + COLD_RETRY_MS), &self.arena);
+                    self.read_for_purge(found, hash);
+                }
+                Some(found) if !self.release_backing_of(found.location, hash) => {}
                 Some(found) => {
                     self.grow_packed(found.location, now);
                     self.purge_fields(hash, FIELDS_PER_STEP, now);
@@ -186,7 +195,8 @@ impl Engine {
     pub(in crate::engine) fn purge_fields(&mut self, hash: u64, count_max: usize, now: Timestamp) {
         let (Some(found), Some(expiry)) = (self.find_expiring_hash(hash), self.registry.field_expiry()) else { return };
         let first = self.deadlines_at(found.location).and_then(|deadlines| deadlines.first_field);
-        if first.is_none_or(|first_ms| first_ms > now.unix_ms) || self.is_dead(found.location, now) {
+        let is_cold = self.log.record(found.location).stub().is_some();
+        if is_cold || first.is_none_or(|first_ms| first_ms > now.unix_ms) || self.is_dead(found.location, now) {
             return self.schedule_fields(found.location, hash);
         }
         self.fields.purged_at = now;
@@ -207,6 +217,11 @@ impl Engine {
                 self.journal.unlogged_hash = None;
             }
         }
+    }
+
+    /// Puts off the purge of a hash whose value cannot be read.
+    pub(in crate::engine) fn postpone_purge(&mut self, hash: u64, now: Timestamp) {
+        self.fields.set(hash, Some(now.unix_ms + UNREADABLE_RETRY_MS), &self.arena);
     }
 
     fn is_dead(&self, location: Location, now: Timestamp) -> bool {
@@ -251,6 +266,9 @@ const HASHES_PER_TICK: usize = 8;
 const FIELDS_PER_STEP: usize = 64;
 /// The pause before a hash is tried again that a transaction holds, or for which there was no memory.
 const RETRY_MS: u64 = 10;
+/// The same for a hash on flash whose read has found no room or has not ended, and for one whose read has failed.
+const COLD_RETRY_MS: u64 = 100;
+const UNREADABLE_RETRY_MS: u64 = 60_000;
 /// Bytes of an entry in two trees whose nodes are half full.
 const ENTRY_BYTES: usize = 72;
 /// The schedule's memory is charged in such steps, because all cores share the arena's counter.

@@ -46,6 +46,11 @@ impl Precious {
         self.is_all || self.databases.is_kept(database_of(key).0)
     }
 
+    /// Works like `contains` for all keys of the database with this id.
+    pub(crate) fn contains_database(self, place: u8) -> bool {
+        self.is_all || self.databases.is_kept(place)
+    }
+
     /// Whether the item of such a key is evicted after all if it has an expiry: see `volatile`.
     pub(crate) fn evicts_if_expiring(self, key: &[u8]) -> bool {
         self.evicts_expiring && !self.databases.is_kept(database_of(key).0)

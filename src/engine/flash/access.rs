@@ -229,6 +229,11 @@ impl Engine {
             at += 1;
             let left = match flash.reads.get_mut(address).and_then(|read| read.sequel) {
                 Some(Sequel::Promote(hash)) => self.promote_value(hash, address, now).and(None),
+                Some(Sequel::Purge(hash)) => self.purge_value(hash, address, now).and(None),
+                Some(Sequel::Check(hash)) => {
+                    self.end_check(hash, address);
+                    None
+                }
                 Some(sequel @ Sequel::Move(hash)) => (!self.move_value(hash, address, now)).then_some(sequel),
                 None => continue,
             };

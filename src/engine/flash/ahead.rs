@@ -12,6 +12,7 @@ use super::reads;
 use crate::command::{Command, Store, StoreMode, Verb};
 use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
+use crate::time::Timestamp;
 
 impl Engine {
     /// Begins the reads that a waiting command will need. A get needs none: its read is deferred.
@@ -60,6 +61,13 @@ impl Engine {
 
     pub(super) fn find_named_stub(&self, name: &[u8], database: u8) -> Option<ColdItem> {
         self.has_stubs().then(|| self.find_stub(&Key::in_database(name, database, &mut KeyBuffer::new())?))?
+    }
+
+    /// Whether a key's value is on flash and holds no deadlines, and its item does not end within so many milliseconds.
+    pub(in crate::engine) fn stays_cold_for(&self, name: &[u8], database: u8, duration_ms: u64) -> bool {
+        let then = Timestamp { unix_ms: self.now.unix_ms + duration_ms };
+        self.find_named_stub(name, database)
+            .is_some_and(|item| item.stub.deadlines.is_none() && !self.log.record(item.found.location).has_ended(then))
     }
 
     /// The cold items whose values these commands change, or show without a deferral.

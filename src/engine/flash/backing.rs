@@ -34,13 +34,17 @@ struct Backing {
 }
 
 /// The progress of a walk that releases backings.
-#[derive(Clone, Copy, Default)]
-pub(super) enum Release {
-    #[default]
-    NotBegun,
+#[derive(Clone, Copy)]
+pub(super) enum BackingWalk {
     /// The hash at which the walk continues.
     At(u64),
     Done,
+}
+
+impl Default for BackingWalk {
+    fn default() -> Self {
+        Self::At(0)
+    }
 }
 
 impl Backings {
@@ -114,25 +118,21 @@ impl Engine {
     /// Gives the space of the backings to values that have no other place. Returns whether more can be done at once.
     pub(super) fn yield_backings(&mut self) -> bool {
         let Some(flash) = self.flash.as_deref_mut().filter(|flash| flash.holdings.is_kept_tight()) else { return false };
-        let release = std::mem::take(&mut flash.yielding);
-        let next @ Release::At(_) = self.release_backings(release, |_, _| true) else { return false };
+        let walk = std::mem::take(&mut flash.yielding);
+        let next @ BackingWalk::At(_) = self.release_backings(walk, |_, _| true) else { return false };
         self.flash.iter_mut().for_each(|flash| flash.yielding = next);
         self.may_write().is_ok()
     }
 
     /// Takes a step of a walk that releases the backings of which `is_meant` holds. It stands still while the log takes no writes.
-    pub(super) fn release_backings(&mut self, release: Release, is_meant: impl Fn(&Flash, &Stub) -> bool) -> Release {
-        let mut from = match release {
-            Release::NotBegun => 0,
-            Release::At(hash) => hash,
-            Release::Done => return Release::Done,
-        };
+    pub(super) fn release_backings(&mut self, walk: BackingWalk, is_meant: impl Fn(&Flash, &Stub) -> bool) -> BackingWalk {
+        let BackingWalk::At(mut from) = walk else { return walk };
         let mut budget_bytes = SLICE_BYTES;
         while let Some(flash) = self.flash.as_deref()
             && let Some((&hash, &Backing { version, stub })) = flash.backings.by_hash.range(from..).next()
         {
             if budget_bytes == 0 || self.may_write().is_err() {
-                return Release::At(hash);
+                return BackingWalk::At(hash);
             }
             budget_bytes = budget_bytes.saturating_sub(VISIT_BYTES);
             if is_meant(flash, &stub) {
@@ -142,7 +142,20 @@ impl Engine {
             let Some(next) = hash.checked_add(1) else { break };
             from = next;
         }
-        Release::Done
+        BackingWalk::Done
+    }
+
+    /// Releases the backing of a value that is about to change without a new version. False if the log takes no writes.
+    pub(in crate::engine) fn release_backing_of(&mut self, location: Location, hash: u64) -> bool {
+        let record = self.log.record(location);
+        if self.backing_of(record).is_none() {
+            return true;
+        }
+        let (version, may_write) = (record.version(), self.may_write().is_ok());
+        if may_write {
+            self.release_backing(hash, version);
+        }
+        may_write
     }
 
     fn release_backing(&mut self, hash: u64, version: Version) {
@@ -161,7 +174,7 @@ impl Engine {
 }
 
 /// Bytes of an entry in a tree whose nodes are two thirds full.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 96;
 /// Bytes of values that one step may send to the log, and the part of them that a look at one backing counts.
 const SLICE_BYTES: usize = 256 << 10;
 const VISIT_BYTES: usize = 512;

@@ -2,8 +2,8 @@
 //!
 //! A handler cannot wait halfway. So all cold keys that the command names are read at once, it is `Busy` until the last one is in the
 //! read table, and it is refused whole if one cannot be read. Any other cold value that a handler meets is loaded by a blocking
-//! read: that of an undeclared key, or of a command whose values exceed the table. A command that `needs_copies` excludes gets
-//! empty copies on the transaction thread, so it must ignore the bytes.
+//! read: that of an undeclared key, or of a command whose values exceed the table. On the transaction thread, a command
+//! whose `CopyNeed` is less than the value gets empty copies, so it must ignore the bytes.
 //!
 //! Lives here: this step. Not here: a single value (`access`), reads that are answered later (`deferred`).
 
@@ -29,7 +29,11 @@ impl Engine {
         } else {
             let item = self.find_stub(key)?;
             let spec = self.registry.spec(call.number)?;
-            if !with_bytes(words, |words| with_words(words, call.is_line, |words| needs_values(spec, words))) {
+            // A hash whose fields expire has its own expiry in its value.
+            let is_needed = |words: &[&[u8]]| {
+                needs_values(spec, words) || (item.stub.deadlines.is_some() && CopyNeed::of(spec, words) == CopyNeed::Expiry)
+            };
+            if !with_bytes(words, |words| with_words(words, call.is_line, is_needed)) {
                 return None;
             }
             if self.defer_call(item) {
@@ -139,10 +143,26 @@ impl Wanted {
     }
 }
 
-/// Whether a command on copies of its keys needs their values. A copy tells a length only by its bytes, and is stored whole after
-/// a new expiry.
-pub(crate) fn needs_copies(spec: &Spec, words: &[&[u8]]) -> bool {
-    needs_values(spec, words) || matches!(spec.name, "strlen" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist")
+/// The part of a cold item that commands on its copy need, from the least to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CopyNeed {
+    /// They look at its header, replace it or delete it.
+    Header,
+    /// They may give it a new expiry, and keep its value.
+    Expiry,
+    Value,
+}
+
+impl CopyNeed {
+    pub fn of(spec: &Spec, words: &[&[u8]]) -> Self {
+        match spec.name {
+            // A copy tells a length only by its bytes.
+            "strlen" => Self::Value,
+            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => Self::Expiry,
+            _ if needs_values(spec, words) => Self::Value,
+            _ => Self::Header,
+        }
+    }
 }
 
 /// Whether a command looks at the values of its keys.

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 
 use super::Flash;
 use super::ask::Urgency;
-use super::backing::Release;
+use super::backing::BackingWalk;
 use super::reads::Sequel;
 use super::regions::{Lane, Victim};
 use super::spill::Hindrance;
@@ -23,7 +23,7 @@ use super::writes::Appending;
 use crate::command::Value;
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
-use crate::engine::store::segment::Location;
+use crate::engine::store::segment::{Location, Log};
 use crate::time::Timestamp;
 
 /// The progress of one shard in a round of cleaning.
@@ -33,16 +33,40 @@ pub(super) struct Scan {
     /// The victims in which this shard has had values, by region.
     victims: HashMap<u32, Victim, ahash::RandomState>,
     /// Each pass first releases the backings in the victims.
-    backings: Release,
-    /// The extent that is being scanned, its `birth`, and the offset of its next record.
-    extent: usize,
-    birth: u32,
-    offset: u32,
+    backings: BackingWalk,
+    cursor: ColdCursor,
     passes_count: u32,
     /// Values that are being read to be moved.
     moves_count: usize,
     /// Bytes of the cache's oldest regions that may still be copied because they were read.
     spared_bytes: u64,
+}
+
+/// A position among the records of the cold queues.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ColdCursor {
+    /// An extent, its `birth`, and the offset of its next record.
+    extent: usize,
+    birth: u32,
+    offset: u32,
+}
+
+impl ColdCursor {
+    pub fn is_at_end(self, log: &Log) -> bool {
+        self.extent >= log.extents_end()
+    }
+
+    /// The record at this position, or `None` at the end of an extent; and the next position.
+    pub fn step(self, log: &Log) -> (Option<Location>, Self) {
+        let extent =
+            (!self.is_at_end(log)).then(|| log.extent_if(self.extent)).flatten().filter(|extent| extent.queue.is_cold());
+        // Another segment may have got this number since the last step.
+        let birth = extent.map(|extent| extent.birth).filter(|birth| self.offset == 0 || *birth == self.birth);
+        match birth.and_then(|birth| Some((birth, log.next_record(self.extent as u32, self.offset)?))) {
+            Some((birth, (location, offset))) => (Some(location), Self { birth, offset, ..self }),
+            None => (None, Self { extent: self.extent + 1, ..Self::default() }),
+        }
+    }
 }
 
 impl Scan {
@@ -76,19 +100,19 @@ impl Engine {
         if scan.victims.is_empty() {
             return false;
         }
-        if let release @ (Release::NotBegun | Release::At(_)) = scan.backings {
-            let release = self.release_backings(release, is_in_victim);
-            self.flash.iter_mut().for_each(|flash| flash.scan.backings = release);
-            return matches!(release, Release::Done) || self.may_write().is_ok();
+        if let walk @ BackingWalk::At(_) = scan.backings {
+            let walk = self.release_backings(walk, is_in_victim);
+            self.flash.iter_mut().for_each(|flash| flash.scan.backings = walk);
+            return matches!(walk, BackingWalk::Done) || self.may_write().is_ok();
         }
-        if scan.extent < self.log.extents_end() {
+        if !scan.cursor.is_at_end(&self.log) {
             return self.scan_slice(now);
         }
         if scan.moves_count > 0 {
             return false;
         }
-        (scan.extent, scan.offset, scan.passes_count) = (0, 0, scan.passes_count + 1);
-        scan.backings = Release::NotBegun;
+        (scan.cursor, scan.passes_count) = (ColdCursor::default(), scan.passes_count + 1);
+        scan.backings = BackingWalk::default();
         if scan.passes_count >= PASSES_MAX {
             scan.victims.drain().for_each(|(region, _)| regions.spare(region, now));
         }
@@ -99,15 +123,13 @@ impl Engine {
     fn scan_slice(&mut self, now: Timestamp) -> bool {
         let mut budget = SLICE_RECORDS;
         while budget > 0
-            && let Some(flash) = self.flash.as_deref_mut().filter(|flash| flash.scan.extent < self.log.extents_end())
+            && let Some(flash) = self.flash.as_deref_mut().filter(|flash| !flash.scan.cursor.is_at_end(&self.log))
         {
             budget -= 1;
             let scan = &mut flash.scan;
-            let extent = self.log.extent_if(scan.extent).filter(|extent| extent.queue.is_cold());
-            // Another segment may have got this number since the last slice.
-            let birth = extent.map(|extent| extent.birth).filter(|birth| scan.offset == 0 || *birth == scan.birth);
-            let Some((location, next)) = birth.and_then(|_| self.log.next_record(scan.extent as u32, scan.offset)) else {
-                (scan.extent, scan.offset) = (scan.extent + 1, 0);
+            let (location, next) = scan.cursor.step(&self.log);
+            let Some(location) = location else {
+                scan.cursor = next;
                 continue;
             };
             let stub = self.log.record(location).stub();
@@ -115,7 +137,7 @@ impl Engine {
             if victim.is_some() && !flash.reads.has_room(Urgency::Background) {
                 return false;
             }
-            (scan.birth, scan.offset) = (birth.unwrap_or_default(), next);
+            scan.cursor = next;
             if let Some((stub, victim)) = stub.zip(victim) {
                 budget = budget.saturating_sub(RECORDS_PER_VALUE);
                 self.clean_value(location, stub, victim, now);

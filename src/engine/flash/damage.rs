@@ -46,7 +46,9 @@ impl Engine {
                 let record = self.log.record(location);
                 let is_live =
                     || self.slot_of(record.key(), self.hash_at(location)).is_some_and(|slot| slot.location() == location);
-                if record.stub().is_some() && is_live() && !self.is_flushed_or_covered(record) {
+                // The load may have spilled newer values.
+                let is_saved = |stub: Stub| self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.is_restored(&stub));
+                if record.stub().is_some_and(is_saved) && is_live() && !self.is_flushed_or_covered(record) {
                     records.push(record);
                 }
                 offset = next;

@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 
 use super::Flash;
+use super::regions::Lane;
 use super::stub::Stub;
 use crate::engine::store::segment::Location;
 use crate::engine::{Engine, is_planted};
@@ -74,9 +75,14 @@ impl Engine {
         self.run_flash_asks();
     }
 
-    /// Whether the engine has a tier that takes no values yet, because the cores are still restoring their stubs.
+    /// Whether the engine has a tier whose regions are not all open, because the cores are still restoring their stubs.
     pub(crate) fn awaits_regions(&self) -> bool {
         self.flash.as_ref().is_some_and(|flash| !flash.holdings.regions.is_open())
+    }
+
+    /// Whether the engine `awaits_regions`, and none was freed early.
+    pub(in crate::engine) fn cannot_spill_yet(&self) -> bool {
+        self.awaits_regions() && !self.has_region(Lane::Cache)
     }
 
     /// The memory that is charged for the buffers of all cores' tiers, whether they are in use or not.

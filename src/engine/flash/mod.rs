@@ -14,7 +14,7 @@
 //! Code that needs the bytes first calls `fetch`, which may answer "wait", or `load`, which blocks the core.
 //! Rule 2: bytes from a file count only if they match the stub's checksum.
 //! Rule 3: a write buffer is kept, and serves reads, until its write has succeeded.
-//! Rule 4: a region is reused only when no stub, no backing, no I/O and no durable record of the log points into it.
+//! Rule 4: a region is reused only when no stub, backing or stash, no I/O and no durable record of the log points into it.
 //!
 //! | module | job |
 //! |---|---|
@@ -25,8 +25,9 @@
 //! | `promotion`, `backing` | values return to memory, and keep their copies on flash |
 //! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
 //! | `replication` | cold values for other nodes |
+//! | `stash` | bytes that belong to no item |
 //! | `ahead` | cold values for requests that wait behind others |
-//! | `damage` | values that do not match their checksums |
+//! | `damage`, `scrub` | values that do not match their checksums; the search for them |
 //! | `durable` | when a stub may stand in the log |
 //! | `statistics`, `simulated`, `mistakes` | counts; a device and injected faults for tests |
 //!
@@ -37,7 +38,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use crate::arena::Arena;
-use crate::key::database_of;
+use crate::key::{Key, database_of};
 pub(crate) use crate::resp::errors::{FLASH_SLOW as SLOW, FLASH_UNREADABLE as UNREADABLE, FLASH_UNWRITABLE as UNWRITABLE};
 use crate::time::Timestamp;
 
@@ -56,9 +57,11 @@ mod promotion;
 mod reads;
 mod regions;
 mod replication;
+mod scrub;
 #[cfg(feature = "planted_faults")]
 pub mod simulated;
 mod spill;
+mod stash;
 mod statistics;
 mod stub;
 mod writes;
@@ -66,17 +69,20 @@ mod writes;
 pub(crate) use self::access::Fetch;
 pub(super) use self::access::value_of;
 pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished, Urgency};
-use self::backing::{Backings, Release};
-pub(crate) use self::calls::needs_copies;
+use self::backing::{BackingWalk, Backings};
+pub(crate) use self::calls::CopyNeed;
 use self::cleaning::Scan;
 use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;
 use self::holdings::Holdings;
 use self::mistakes::FlashMistake;
-use self::reads::Reads;
+use self::reads::{Reads, Sequel};
 pub(crate) use self::regions::Regions;
 pub(crate) use self::replication::Presence;
+use self::scrub::Scrub;
 pub(super) use self::spill::{Hindrance, Readiness};
+pub(crate) use self::stash::Stash;
+use self::stash::Stashes;
 pub(crate) use self::statistics::Statistics;
 pub(crate) use self::stub::{Address, Stub};
 use self::writes::Writes;
@@ -101,9 +107,11 @@ pub(super) struct Flash {
     writes: Writes,
     reads: Reads,
     scan: Scan,
+    scrub: Scrub,
     backings: Backings,
+    stashes: Stashes,
     /// The walk that releases all backings while the files are nearly full.
-    yielding: Release,
+    yielding: BackingWalk,
     deferral: Deferral,
     unwritten: Vec<durable::Unwritten>,
     /// The caller cannot be retried, so all I/O is done at once by `device`.
@@ -127,7 +135,9 @@ impl Flash {
 
     /// Advances the timeouts. A jump of the clock, or a long turn of the core, says nothing about the disk, and counts little.
     fn pass_time(&mut self, now: Timestamp) {
-        let elapsed_ms = now.unix_ms.abs_diff(std::mem::replace(&mut self.ticked_at, now).unix_ms).min(TICK_MS_MAX);
+        let elapsed_ms = now.unix_ms.abs_diff(std::mem::replace(&mut self.ticked_at, now).unix_ms);
+        self.scrub.pass_time(elapsed_ms.min(IDLE_TICK_MS_MAX));
+        let elapsed_ms = elapsed_ms.min(TICK_MS_MAX);
         self.reads.pass_time(elapsed_ms);
         self.writes.pass_time(elapsed_ms, &self.holdings.regions);
     }
@@ -165,8 +175,10 @@ impl Engine {
             reads: Reads::new(share_bytes),
             holdings: Holdings::new(regions),
             scan: Scan::default(),
+            scrub: Scrub::default(),
             backings: Backings::default(),
-            yielding: Release::default(),
+            stashes: Stashes::default(),
+            yielding: BackingWalk::default(),
             deferral: Deferral::default(),
             unwritten: Vec::new(),
             is_blocking: false,
@@ -195,6 +207,17 @@ impl Engine {
         self.flash.as_ref().map_or(0, |flash| flash.holdings.regions.longest_bytes())
     }
 
+    /// The length of a stored key's value, if that is on flash.
+    pub(crate) fn cold_bytes_of(&self, key: &Key<'_>) -> Option<usize> {
+        self.has_stubs().then(|| self.find_stub(key))?.map(|item| item.stub.value_bytes as usize)
+    }
+
+    /// This shard's share of the room for values that may not be evicted; 0 without a tier.
+    pub(in crate::engine) fn kept_flash_share_bytes(&self) -> usize {
+        let bytes = self.flash.as_ref().map_or(0, |flash| flash.holdings.regions.kept_bytes_max());
+        bytes as usize / usize::from(self.options.cores.max(1))
+    }
+
     /// Returns the next I/O request. The caller must pass each one to `handle_flash`.
     pub(crate) fn poll_flash(&mut self) -> Option<Ask> {
         self.flash.as_mut()?.poll(self.now)
@@ -205,7 +228,17 @@ impl Engine {
         let Some(flash) = self.flash.as_deref_mut() else { return };
         let result = ask.judge(result);
         match ask.action {
-            Action::Read { value, blocks, .. } => flash.reads.handle(value, blocks, result, &mut flash.statistics),
+            Action::Read { value, blocks, .. } => {
+                flash.reads.handle(value, blocks, result, &mut flash.statistics);
+                // The findings of a scrub must not begin the next one.
+                if flash
+                    .reads
+                    .get(value)
+                    .is_some_and(|read| read.is_damaged() && !matches!(read.sequel, Some(Sequel::Check(_))))
+                {
+                    flash.holdings.regions.note_damage();
+                }
+            }
             Action::Write { blocks, .. } => {
                 drop(blocks);
                 flash.writes.handle(ask.address, result, self.now, &mut flash.statistics);
@@ -220,12 +253,12 @@ impl Engine {
         self.flash.as_ref().is_some_and(|flash| flash.reads.has_news() || flash.writes.has_news(self.now))
     }
 
-    /// Whether the tier needs a tick soon, because I/O is under way or a region waits to be freed.
+    /// Whether the tier needs a tick soon, because I/O or a scrub is under way, or a region waits to be freed.
     #[inline]
     pub(crate) fn has_flash_work(&self) -> bool {
-        self.flash
-            .as_ref()
-            .is_some_and(|flash| !flash.reads.is_empty() || flash.writes.has_sealed() || flash.holdings.has_work())
+        self.flash.as_ref().is_some_and(|flash| {
+            !flash.reads.is_empty() || flash.writes.has_sealed() || flash.holdings.has_work() || flash.scrub.has_work()
+        })
     }
 
     /// Whether a read or a write is under way, whose end is news for the commands that are `Busy`.
@@ -276,8 +309,10 @@ impl Engine {
         self.flash.iter_mut().for_each(|flash| flash.pass_time(now));
         self.finish_reads(now);
         let has_more = self.clean_flash(now) | self.yield_backings();
+        self.scrub_flash(now);
         self.release_regions();
         let Some(flash) = self.flash.as_deref_mut() else { return false };
+        flash.release_stashes();
         flash.writes.refill_budget(now);
         flash.holdings.publish();
         flash.recharge();
@@ -287,7 +322,7 @@ impl Engine {
         has_more
     }
 
-    /// Checks the balance: each region's live bytes are the lengths of the stubs and backings in it. For tests: O(items).
+    /// Checks the balance: each region's live bytes are the lengths of the stubs, backings and stashes in it. For tests: O(items).
     pub(in crate::engine) fn verify_flash(&self) {
         let Some(flash) = &self.flash else { return };
         let (mut stubs, mut counts) = (Vec::new(), [0; 256]);
@@ -301,7 +336,7 @@ impl Engine {
             });
         }
         assert_eq!(flash.holdings.values_count, stubs.len() as u64, "the regions are out of balance");
-        stubs.extend(flash.backings.stubs());
+        stubs.extend(flash.backings.stubs().chain(flash.stashes.stubs()));
         flash.holdings.verify(&mut stubs);
         assert_eq!(*flash.holdings.values_counts, counts);
     }
@@ -313,3 +348,5 @@ const SLOW_MS: u64 = 1000;
 const HUNG_MS: u64 = crate::limits::STARVED_MS_MAX * 4 / 5;
 /// While I/O is under way, a sound core ticks far more often than this, in milliseconds.
 const TICK_MS_MAX: u64 = 250;
+/// An idle core ticks more often than this.
+const IDLE_TICK_MS_MAX: u64 = 60_000;

@@ -1,9 +1,12 @@
-//! Returns cold values to memory: after their second use, and from the replica of another node.
+//! Returns cold values to memory: after their second use, for the purge of expired fields, and from the replica of another node.
 //!
 //! A long collection lies on flash in its packed form, and returns as a structure.
 //!
 //! Lives here: the exchange of a stub for its value. Not here: counting the uses (`access`), the copy that stays (`backing`).
 
+use super::access::Fetch;
+use super::ask::Urgency;
+use super::reads::Sequel;
 use super::stub::Address;
 use crate::call::{Large, New};
 use crate::command::{Replica, Value};
@@ -20,7 +23,7 @@ pub(super) struct Promotion {
     /// The hash of its key in the index.
     pub hash: u64,
     pub address: Address,
-    /// The bytes at that address were read, and have matched their checksum.
+    /// The bytes at that address were read, have matched their checksum, and are not about to be outdated.
     pub is_copy_sound: bool,
 }
 
@@ -30,6 +33,31 @@ impl Engine {
         let read = self.flash.as_ref()?.reads.get(address)?;
         let (value, is_copy_sound) = (read.value()?.to_vec(), !read.is_supplied);
         self.bring_back(Promotion { hash, address, is_copy_sound }, &value, now)
+    }
+
+    /// Begins the read of a cold hash that has expired fields, if the read table has room.
+    pub(in crate::engine) fn read_for_purge(&mut self, found: Found, hash: u64) {
+        let (Some(stub), Some(flash)) = (self.log.record(found.location).stub(), self.flash.as_deref_mut()) else { return };
+        if flash.reads.get(stub.address).is_some() || flash.reads.has_room(Urgency::Background) {
+            let read = flash.reads.begin(stub, flash.writes.buffered(&stub), Urgency::Background, self.now);
+            if !matches!(read.sequel, Some(Sequel::Move(_))) {
+                read.sequel = Some(Sequel::Purge(hash));
+            }
+        }
+    }
+
+    /// Returns such a hash to memory when its read has ended, and purges it.
+    pub(super) fn purge_value(&mut self, hash: u64, address: Address, now: Timestamp) -> Option<()> {
+        let found = self.find_address(hash, address)?;
+        let Some(value) = self.flash.as_ref()?.reads.get(address)?.value().map(<[u8]>::to_vec) else {
+            if !self.has_timed_out(address) && self.give_up(found, hash) == Fetch::Unreadable {
+                self.postpone_purge(hash, now);
+            }
+            return None;
+        };
+        self.bring_back(Promotion { hash, address, is_copy_sound: false }, &value, now)?;
+        self.purge_fields(hash, usize::MAX, now);
+        Some(())
     }
 
     /// Works like `promote_value`, with the bytes of the value.

@@ -84,6 +84,10 @@ enum State {
 pub(super) enum Sequel {
     /// It returns to memory.
     Promote(u64),
+    /// It returns to memory, and its expired fields are freed.
+    Purge(u64),
+    /// It is only compared with its checksum.
+    Check(u64),
     /// It is copied to another region.
     Move(u64),
 }

@@ -40,6 +40,8 @@ pub(crate) struct Regions {
     saved_bytes: AtomicU64,
     /// The length of the longest value that has been on flash since the start.
     longest_bytes: AtomicU32,
+    /// Counts the reads that have found a value damaged.
+    damage_count: AtomicU64,
     free_count: AtomicU32,
     /// Counts the regions that were freed, and wraps.
     freed_count: AtomicU32,
@@ -74,6 +76,8 @@ pub(crate) struct Turnover {
 struct Region {
     holders_count: u16,
     is_kept: bool,
+    /// An earlier run has written it.
+    is_restored: bool,
     /// The bytes of all values that were written to it; 0 until it is sealed.
     filled_bytes: u32,
     /// When its values were written, in Unix milliseconds.
@@ -139,6 +143,14 @@ impl Regions {
         }
     }
 
+    pub(super) fn damage_count(&self) -> u64 {
+        self.damage_count.load(Relaxed)
+    }
+
+    pub(super) fn note_damage(&self) {
+        self.damage_count.fetch_add(1, Relaxed);
+    }
+
     /// Divides files of these sizes. No region is free until `open`.
     pub fn new(files_bytes: &[u64], region_bytes: u64, cores: u16) -> Self {
         let ends = files_bytes.iter().scan(0, |count, bytes| {
@@ -155,6 +167,7 @@ impl Regions {
             kept_bytes: AtomicU64::new(0),
             saved_bytes: AtomicU64::new(0),
             longest_bytes: AtomicU32::new(0),
+            damage_count: AtomicU64::new(0),
             free_count: AtomicU32::new(0),
             freed_count: AtomicU32::new(0),
             round: AtomicU32::new(0),
@@ -176,8 +189,17 @@ impl Regions {
         if self.is_open.swap(true, Release) {
             return;
         }
-        let mut free: Vec<u32> =
-            (0..self.count()).filter(|region| table.regions[*region as usize].holders_count == 0).collect();
+        let free = (0..self.count()).filter(|region| table.regions[*region as usize].holders_count == 0).collect();
+        self.set_free(&mut table, free);
+        self.review_ms.store(0, Relaxed);
+    }
+
+    /// Frees some regions before `open`, so that a load can spill. No stub that is still to be restored may lie in them.
+    pub fn open_early(&self, free: Vec<u32>) {
+        self.set_free(&mut lock(&self.table), free);
+    }
+
+    fn set_free(&self, table: &mut Table, mut free: Vec<u32>) {
         // The files take turns, in proportion to their sizes.
         free.sort_by_key(|region| {
             let file = self.file_of(*region);
@@ -185,7 +207,30 @@ impl Regions {
         });
         table.free = free.into();
         self.free_count.store(table.free.len() as u32, Relaxed);
-        self.review_ms.store(0, Relaxed);
+    }
+
+    /// Whether no core holds a region of this file, so that no durable record needs it.
+    pub fn is_file_unused(&self, file: usize) -> bool {
+        let Some(&[first, end]) = self.firsts.get(file..file + 2) else { return false };
+        self.is_open() && lock(&self.table).regions[first as usize..end as usize].iter().all(|region| region.holders_count == 0)
+    }
+
+    /// The address of a region's first value.
+    pub fn address_of(&self, region: u32) -> Address {
+        Address::new(self.file_of(region), self.offsets_of(region).start)
+    }
+
+    /// The sealed regions, in the order in which cleaning would choose them now. O(regions log regions).
+    pub fn order_of_reuse(&self, now: Timestamp) -> Vec<Address> {
+        let table = lock(&self.table);
+        let mut sealed: Vec<(u32, Region)> =
+            self.sealed(&table).map(|number| (number, table.regions[number as usize])).collect();
+        drop(table);
+        sealed.sort_by_cached_key(|(number, region)| {
+            let rank = self.rank(region, self.live_bytes_of(*number), now);
+            (rank.is_none(), rank, region.written_ms)
+        });
+        sealed.into_iter().map(|(number, _)| self.address_of(number)).collect()
     }
 
     pub fn count(&self) -> u32 {
@@ -216,8 +261,22 @@ impl Regions {
 
     /// The bound of `kept_bytes`: 80 % of the files. It is less in small files, of which free and open regions take a large part.
     pub fn kept_bytes_max(&self) -> u64 {
-        let sealed_count = self.count().saturating_sub(self.low_count() + 3 * self.cores);
-        (u64::from(self.count()) * 80).min(u64::from(sealed_count) * 88) * self.region_bytes / 100
+        (u64::from(self.count()) * 80).min(self.sealed_count_max() * 88) * self.region_bytes / 100
+    }
+
+    /// The `kept_bytes` at which the files are full. It is below their bound if long values leave the ends of regions unused. O(regions).
+    pub fn kept_capacity_bytes(&self) -> u64 {
+        let table = lock(&self.table);
+        // The filling of a restored region is not known.
+        let is_known = |region: &&Region| region.is_kept && region.filled_bytes > 0 && !region.is_restored;
+        let fillings: Vec<u64> = table.regions.iter().filter(is_known).map(|region| region.filled_bytes.into()).collect();
+        let mean_bytes = fillings.iter().sum::<u64>().checked_div(fillings.len() as u64).unwrap_or(self.region_bytes);
+        self.kept_bytes_max().min(self.sealed_count_max() * mean_bytes)
+    }
+
+    /// The regions that are neither open nor kept free for cleaning.
+    fn sealed_count_max(&self) -> u64 {
+        self.count().saturating_sub(self.low_count() + 3 * self.cores).into()
     }
 
     /// Length of the longest value that a region takes.
@@ -298,8 +357,14 @@ impl Regions {
     pub(super) fn restore(&self, region: u32, is_new: bool, is_kept: bool, written: Timestamp) {
         let region = &mut lock(&self.table).regions[region as usize];
         region.holders_count += u16::from(is_new);
+        region.is_restored = true;
         region.is_kept = is_kept || (region.is_kept && region.holders_count > 1);
         (region.filled_bytes, region.written_ms) = (self.region_bytes as u32, region.written_ms.max(written.unix_ms));
+    }
+
+    /// Whether an earlier run has written the value of a stub.
+    pub(super) fn is_restored(&self, stub: &Stub) -> bool {
+        self.region_of(stub).is_some_and(|region| lock(&self.table).regions[region as usize].is_restored)
     }
 
     /// Makes a region one of the cache. Cleaning still copies the values in it that may not be evicted.

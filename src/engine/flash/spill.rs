@@ -19,7 +19,7 @@ use super::regions::Lane;
 use super::stub::Stub;
 use super::writes::{Appending, NoRegion};
 use super::{Flash, HUNG_MS, UNWRITABLE};
-use crate::call::{Kind, Large};
+use crate::call::Kind;
 use crate::command::{Error, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
@@ -28,7 +28,7 @@ use crate::engine::store::index::Slot;
 use crate::engine::store::item::{self, Record, Shape};
 use crate::engine::store::segment::{Location, Queue};
 use crate::engine::store::write::Write;
-use crate::key::{KeyBuffer, losers};
+use crate::key::KeyBuffer;
 use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
@@ -53,14 +53,32 @@ pub(in crate::engine) enum Hindrance {
     Memory,
 }
 
+/// The bounds of the collections that an engine spills.
+#[derive(Clone, Copy)]
+pub(crate) struct SpillRule {
+    item_bytes_max: usize,
+    collection_bytes_max: usize,
+}
+
+impl SpillRule {
+    /// Whether a value is of a kind for the tier. The packed form of a structure must do wherever an item does, under any name, and
+    /// the structure that a write builds from it must stay within the bound of collections.
+    pub fn takes(self, kind: Kind, value: Value<'_>) -> bool {
+        let Value::Large(large) = value else { return true };
+        matches!(kind, Kind::HASH | Kind::EXPIRING_HASH | Kind::LIST | Kind::SET | Kind::ZSET)
+            && limits::item_total_bytes(limits::ITEM_KEY_BYTES_MAX, large.packed_bytes()) <= self.item_bytes_max
+            && large.packed_bytes() <= limits::SPILLED_COLLECTION_BYTES_MAX
+            && large.footprint_bytes() <= self.collection_bytes_max / 4 * 3
+    }
+}
+
 /// Methods for eviction.
 impl Engine {
     /// Whether the values of a victim can be spilled now. In blocking work, waits for the disk first.
     pub(in crate::engine) fn flash_readiness(&mut self, is_precious: bool) -> Readiness {
         let readiness = self.readiness_now(is_precious);
         // A transaction cannot be retried, so it waits for the disk before its overdraft runs out.
-        let overdrawn_bytes = self.arena.excess_bytes() + self.arena.kept_bytes().saturating_sub(self.arena.kept_bytes_max());
-        let is_urgent = self.credit_bytes.is_some() && overdrawn_bytes > self.overdraft_bytes_max() / 2;
+        let is_urgent = self.credit_bytes.is_some() && self.overdrawn_bytes() > self.overdraft_bytes_max() / 2;
         if readiness != Readiness::Waiting || !(is_urgent || self.flash.as_ref().is_some_and(|flash| flash.is_blocking)) {
             return readiness;
         }
@@ -72,6 +90,11 @@ impl Engine {
             Readiness::Waiting if self.has_region(lane_of(is_precious)) => Readiness::Ready,
             readiness => readiness,
         }
+    }
+
+    /// The bytes beyond the memory limit, and beyond the bound of kept items.
+    pub(in crate::engine) fn overdrawn_bytes(&self) -> usize {
+        self.arena.excess_bytes() + self.arena.kept_bytes().saturating_sub(self.arena.kept_bytes_max())
     }
 
     pub(in crate::engine) fn readiness_now(&self, is_precious: bool) -> Readiness {
@@ -99,7 +122,7 @@ impl Engine {
     }
 
     /// Whether a lane can get the disk space for any victim. The rest of its open region may be too short for a long value.
-    fn has_region(&self, lane: Lane) -> bool {
+    pub(super) fn has_region(&self, lane: Lane) -> bool {
         self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.can_take(lane))
     }
 
@@ -128,9 +151,7 @@ impl Engine {
             return None;
         }
         // Buffers may take all other memory for a moment. Evicting a few stubs for them would empty the files for nothing.
-        let own_bytes =
-            self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()) / usize::from(self.options.cores.max(1));
-        let are_stubs_few = cold_bytes + self.cache_index_bytes() < own_bytes / SPARED_STUBS_PART;
+        let are_stubs_few = cold_bytes + self.cache_index_bytes() < self.share_bytes() / SPARED_STUBS_PART;
         self.log.oldest(if are_stubs_few || resident_bytes > cold_bytes { Queue::Resident } else { Queue::Cold })
     }
 
@@ -155,23 +176,18 @@ impl Engine {
     pub(in crate::engine) fn can_spill(&self, record: Record<'_>) -> bool {
         let Some(flash) = &self.flash else { return false };
         let value = self.log.value(record);
-        // Background work reads the deadlines in an expiring hash, the values that go to an upstream, and the losers of conflicts.
+        // Background work reads the values that go to an upstream.
         !matches!(value, Value::Dropped { .. })
-            && !matches!(value, Value::Large(large) if !self.can_pack(record.typing().kind, large))
             && (flash.options.value_bytes_min.max(1)..=flash.holdings.regions.value_bytes_max()).contains(&value.len())
-            && record.typing().kind != Kind::EXPIRING_HASH
+            && self.spill_rule().takes(record.typing().kind, value)
             && !self.is_saved(record.key())
-            && !losers::is_key(record.key())
     }
 
-    /// Whether a structure may lie on flash in its packed form. That form must do wherever an item does, under any name, and the
-    /// structure that a write builds from it must stay within the bound of collections.
-    fn can_pack(&self, kind: Kind, large: &dyn Large) -> bool {
-        let item_bytes = limits::item_total_bytes(limits::ITEM_KEY_BYTES_MAX, large.packed_bytes());
-        matches!(kind, Kind::HASH | Kind::LIST | Kind::SET | Kind::ZSET)
-            && item_bytes <= self.options.item_bytes_max as usize
-            && large.packed_bytes() <= limits::SPILLED_COLLECTION_BYTES_MAX
-            && large.footprint_bytes() <= self.collection_bytes_max(kind) / 4 * 3
+    /// The kinds of values that spill, as a value that can be used during a walk.
+    pub(crate) fn spill_rule(&self) -> SpillRule {
+        let (item_bytes_max, collection_bytes_max) =
+            (self.options.item_bytes_max as usize, self.collection_bytes_max(Kind::HASH));
+        SpillRule { item_bytes_max, collection_bytes_max }
     }
 
     /// Spills a value of which `can_spill` holds, or evicts its item if the tier is hindered. False if it is precious and stays.
@@ -251,6 +267,7 @@ impl Engine {
 
     /// Works like `replace_with_stub` for a value that has just been copied to a write buffer.
     pub(super) fn exchange_for_stub(&mut self, found: Found, stub: Stub) -> Location {
+        let stub = Stub { deadlines: self.deadlines_at(found.location).map(Into::into), ..stub };
         let target = self.replace_with_stub(found, stub);
         self.note_buffered(target, stub);
         target
@@ -360,6 +377,6 @@ const COLD_QUARTERS: usize = 3;
 /// Stubs are not evicted for memory while they and the index take less than one part in this many of a shard's share.
 const SPARED_STUBS_PART: usize = 4;
 /// The longest stub, with the padding of its record.
-const STUB_BYTES_MAX: usize = 20;
+const STUB_BYTES_MAX: usize = Stub::BYTES_MAX + 2;
 #[cfg(feature = "planted_faults")]
 const TEST_ROUNDS_MAX: usize = 1000;

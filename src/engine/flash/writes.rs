@@ -149,7 +149,7 @@ impl Writes {
             self.seal(lane, now);
         }
         self.budget.left_bytes = (self.budget.left_bytes - bytes as i64).max(-(self.budget.bytes_per_s as i64));
-        Ok(Stub { address, value_bytes: bytes as u32, stored_bytes: bytes as u32, checksum })
+        Ok(Stub { address, value_bytes: bytes as u32, stored_bytes: bytes as u32, checksum, deadlines: None })
     }
 
     fn seal(&mut self, lane: Lane, now: Timestamp) {

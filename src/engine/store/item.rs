@@ -32,6 +32,7 @@ use std::ops::Range;
 use crate::call::Kind;
 use crate::command::{Item, Set, Typing};
 use crate::engine::flash::Stub;
+use crate::limits::COPIED_VALUE_BYTES_MAX;
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -478,16 +479,19 @@ pub(in crate::engine) fn size_by_header(header: &[u8]) -> Result<usize, usize> {
     if word & TYPE_BIT == 0 { Ok(padded(at + bytes)) } else { Err(at + TYPE_BYTES) }
 }
 
-/// Length of the value of the record that starts with these bytes: its header, and its type if it has one. `None` if the value is not in
-/// the record, unless these bytes reach the length of its pages.
-pub(in crate::engine) fn value_bytes_by_front(bytes: &[u8]) -> Option<usize> {
+/// The bytes that a get copies of the record that starts with these: its header, and its type if it has one. `None` if the value is not in
+/// the record, unless these bytes reach the length of its pages or its stub.
+pub(in crate::engine) fn copied_bytes_by_front(bytes: &[u8]) -> Option<usize> {
     let (word, (start, length)) = (u32_at(bytes, 12), key_place(bytes));
     let inline_bytes = (word & VALUE_MASK) as usize;
     if word & EXTENT_BIT == 0 {
-        return Some(inline_bytes);
+        return Some(inline_bytes.min(COPIED_VALUE_BYTES_MAX));
     }
     let reference = bytes.get(start + length..)?.first_chunk::<8>().filter(|_| inline_bytes >= 8)?;
-    (u32_at(reference, 0) & STUB_BIT == 0).then(|| u32_at(reference, EXTENT_ID_BYTES) as usize)
+    Some(match u32_at(reference, 0) {
+        length if length & STUB_BIT != 0 => Stub::value_bytes_in(length) as usize,
+        _ => (u32_at(reference, EXTENT_ID_BYTES) as usize).min(COPIED_VALUE_BYTES_MAX),
+    })
 }
 
 /// The type of the record that starts with these bytes: its header, and its type if it has one.

@@ -12,6 +12,9 @@
 //! The command copies, not the node: a service may often write nowhere but in its own folder. Clients never wait for it: a backup that falls
 //! too far behind is broken off.
 //!
+//! The command turns a log with stubs into a snapshot (`cold_backup`). If the flash files lack a value for that, it asks for a second
+//! round, in which the node writes a snapshot.
+//!
 //! Lives here: both ends of the socket, and the files of a backup. Not here: how a log keeps its files (`crate::disk`), the command line (`tools::backup`).
 
 use std::fs::{self, File, Permissions};
@@ -22,12 +25,13 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::cold_backup::{ColdManifest, Failure, Folders};
 use super::folder::{self, Folder, unwritable};
 use super::keeper::{Done, Keeper};
 use super::logging::{self, CHANGING};
@@ -52,6 +56,24 @@ pub(super) struct Manifest {
     /// Why the copy may lack the last acknowledged writes.
     #[serde(default)]
     pub gap: Option<String>,
+    /// The log has stubs. `format` is then `COLD_FORMAT`.
+    #[serde(default)]
+    pub cold: Option<ColdManifest>,
+}
+
+/// A backup of a log with stubs may take two rounds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    First,
+    Fallback,
+}
+
+/// The end of a round, at the command.
+enum Copied {
+    /// `gap` is that of the manifest.
+    Written { bytes: u64, gap: Option<String> },
+    /// The command has asked for the fallback, for this reason.
+    Abandoned(String),
 }
 
 /// A log that keeps its files for a copy.
@@ -105,13 +127,12 @@ impl Drop for Socket {
 }
 
 /// Calls `done` when the folder has, or its log will have after a sync, all writes so far.
-fn prepare_backup(keeper: &mut Keeper, done: Done) {
-    if copies_log(keeper) || saves_only_ordered(keeper) { done(Ok(())) } else { snapshots::queue_snapshot(keeper, done) }
+fn prepare_backup(keeper: &mut Keeper, round: Round, done: Done) {
+    if copies_log(keeper, round) || saves_only_ordered(keeper) { done(Ok(())) } else { snapshots::queue_snapshot(keeper, done) }
 }
 
-/// A log with stubs is worth nothing without the flash files, which change during a copy.
-fn copies_log(keeper: &Keeper) -> bool {
-    keeper.logging.is_on && keeper.flash.is_none()
+fn copies_log(keeper: &Keeper, round: Round) -> bool {
+    keeper.logging.is_on && (keeper.flash.is_none() || (round == Round::First && keeper.logging.growing.is_none()))
 }
 
 /// A snapshot would make such a node load its cache at later starts.
@@ -120,7 +141,7 @@ fn saves_only_ordered(keeper: &Keeper) -> bool {
     keeper.config.ordered.keys.is_on() && !saves_items && keeper.folder.as_ref().is_none_or(|folder| !folder.state.has_items())
 }
 
-fn begin_backup(keeper: &mut Keeper) -> Result<Manifest, String> {
+fn begin_backup(keeper: &mut Keeper, round: Round) -> Result<Manifest, String> {
     let options = &keeper.config.options;
     let path = options.data_dir.as_ref().and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
     let state = match &keeper.folder {
@@ -130,10 +151,10 @@ fn begin_backup(keeper: &mut Keeper) -> Result<Manifest, String> {
             State { node, cluster, membership: keeper.membership, ..State::default() }
         }
     };
-    let mut manifest = Manifest { format: FORMAT, state, files: Vec::new(), voter: None, gap: None };
+    let mut manifest = Manifest { format: FORMAT, state, files: Vec::new(), voter: None, gap: None, cold: None };
     // Without its table a restored member would count as new, and begin empty.
     manifest.files.extend(Some((path.join(members::FILE_NAME), u64::MAX)).filter(|(table, _)| table.exists()));
-    let mut logs = add_items(keeper, &mut manifest)?;
+    let mut logs = add_items(keeper, round, &mut manifest)?;
     if keeper.config.ordered.keys.is_on() {
         let held =
             on_ordered_log(keeper, Held::new).ok_or("the ordered log has failed or does not answer; see the node's log.")?;
@@ -154,11 +175,11 @@ fn begin_backup(keeper: &mut Keeper) -> Result<Manifest, String> {
 }
 
 /// Names the log or the snapshot in the manifest, and holds the logs of the cores.
-fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, String> {
+fn add_items(keeper: &Keeper, round: Round, manifest: &mut Manifest) -> Result<Vec<Held>, String> {
     let Some(Folder { path, state, .. }) = keeper.folder.as_ref().filter(|_| !saves_only_ordered(keeper)) else {
         return Ok(Vec::new());
     };
-    match (state.log.clone().filter(|_| keeper.flash.is_none()), state.snapshot.clone()) {
+    match (state.log.clone().filter(|_| keeper.flash.is_none() || copies_log(keeper, round)), state.snapshot.clone()) {
         (Some(log), _) if keeper.logging.growing.is_none() => {
             let cores = keeper.cores()?;
             cut_logs(cores)?;
@@ -168,9 +189,12 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
             let logs = cores.ask(|core| core.disk().map(|(disk, _)| Held::new(disk.storage_mut())));
             let logs: Vec<_> = logs.into_iter().flatten().collect();
             manifest.state.log = Some(Generation { ends: logs.iter().map(|log| log.end.0).collect(), ..log });
+            if keeper.flash.is_some() {
+                (manifest.format, manifest.cold) = (COLD_FORMAT, Some(ColdManifest::of(keeper).ok_or(CHANGING)?));
+            }
             if logs.len() == cores.inboxes.len() { Ok(logs) } else { Err("a core does not answer; try again.".into()) }
         }
-        (None, Some(snapshot)) if !copies_log(keeper) && state.cold_reason.is_none() => {
+        (None, Some(snapshot)) if !copies_log(keeper, round) && state.cold_reason.is_none() => {
             manifest.files.extend((0..snapshot.layout.cores).map(|core| (snapshot.path(path, core), u64::MAX)));
             manifest.state.snapshot = Some(snapshot);
             manifest.gap.clone_from(&keeper.saving.damage);
@@ -205,6 +229,11 @@ fn release_file(keeper: &Keeper, path: &Path) {
     }
 }
 
+fn release_logs(keeper: &Keeper) {
+    logging::on_disks(keeper, |disk, _| disk.storage_mut().unpin_files());
+    on_ordered_log(keeper, Log::unpin_files);
+}
+
 /// Breaks off a backup before its files stop the writes. Returns the time until the next look.
 pub(super) fn tend_backup(keeper: &mut Keeper) -> Option<Duration> {
     let cores = keeper.cores().ok().filter(|_| keeper.is_copied)?;
@@ -218,8 +247,7 @@ pub(super) fn tend_backup(keeper: &mut Keeper) -> Option<Duration> {
 
 /// A success proves that this process has held the files until they were copied.
 fn end_backup(keeper: &mut Keeper) -> Result<(), String> {
-    logging::on_disks(keeper, |disk, _| disk.storage_mut().unpin_files());
-    on_ordered_log(keeper, Log::unpin_files);
+    release_logs(keeper);
     keeper.wants_sweep = true;
     if std::mem::take(&mut keeper.is_copied) { Ok(()) } else { Err(OVERTAKEN.into()) }
 }
@@ -233,29 +261,47 @@ fn on_ordered_log<T: Send + 'static>(keeper: &Keeper, task: impl FnOnce(&mut Log
 fn serve(stream: &UnixStream, persistence: &Persistence) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.set_write_timeout(Some(SILENCE_MAX))?;
-    let (sender, prepared) = bounded(1);
-    persistence.send(|keeper| prepare_backup(keeper, Box::new(move |result| drop(sender.send(result)))));
-    let prepared = prepared.recv().unwrap_or_else(|_| Err(STOPPING.into()));
-    let manifest = prepared.and_then(|()| persistence.call(begin_backup));
-    let copied = send(stream, &manifest).and_then(|()| follow(stream, manifest.iter().flat_map(|one| &one.files), persistence));
-    let held = persistence.call(end_backup);
-    copied.and_then(|()| if manifest.is_ok() { send(stream, &held) } else { Ok(()) })
+    match serve_round(stream, persistence, Round::First)? {
+        Some(round) => serve_round(stream, persistence, round).map(drop),
+        None => Ok(()),
+    }
 }
 
-/// Lets go of each file that the command has copied, until the command ends its stream.
+/// Returns the next round, if the command asks for one.
+fn serve_round(stream: &UnixStream, persistence: &Persistence, round: Round) -> io::Result<Option<Round>> {
+    let (sender, prepared) = bounded(1);
+    persistence.send(move |keeper| prepare_backup(keeper, round, Box::new(move |result| drop(sender.send(result)))));
+    let prepared = prepared.recv().unwrap_or_else(|_| Err(STOPPING.into()));
+    let manifest = prepared.and_then(|()| persistence.call(move |keeper| begin_backup(keeper, round)));
+    let next = send(stream, &manifest).and_then(|()| follow(stream, manifest.iter().flat_map(|one| &one.files), persistence));
+    let held = persistence.call(end_backup);
+    match next? {
+        None if manifest.is_ok() => send(stream, &held).map(|()| None),
+        next => Ok(next),
+    }
+}
+
+/// Lets go of each file that the command has copied, until the command ends its stream or asks for another round.
 fn follow<'a>(
     stream: &UnixStream,
-    mut files: impl Iterator<Item = &'a (PathBuf, u64)>,
+    files: impl Iterator<Item = &'a (PathBuf, u64)>,
     persistence: &Persistence,
-) -> io::Result<()> {
+) -> io::Result<Option<Round>> {
+    let mut files = files.peekable();
     for sign in BufReader::new(stream).bytes() {
-        if sign? == FILE_COPIED
-            && let Some((path, _)) = files.next().cloned()
-        {
-            persistence.send(move |keeper| release_file(keeper, &path));
+        match sign? {
+            FILE_COPIED => {
+                if let Some((path, _)) = files.next().cloned() {
+                    // The command may go on for long, and needs no later file.
+                    let is_last = files.peek().is_none();
+                    persistence.send(move |keeper| if is_last { release_logs(keeper) } else { release_file(keeper, &path) });
+                }
+            }
+            FALLBACK_WANTED => return Ok(Some(Round::Fallback)),
+            _ => {}
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Copies the items of the node that runs on `data_dir` into a new or empty folder. Returns the number of bytes.
@@ -275,8 +321,31 @@ pub fn copy(data_dir: &Path, target: &Path) -> Result<u64, String> {
     })?;
     folder::make(target).map_err(|error| unwritable(target, &error))?;
     let mut answers = BufReader::new((&stream).take(ANSWERS_BYTES_MAX));
-    let manifest: Manifest = receive(&mut answers)?;
-    if manifest.format != FORMAT {
+    let (folders, place) = (Folders { data_dir, target }, target.display());
+    let reason = match copy_round(folders, &stream, &mut answers)? {
+        Copied::Written { bytes, gap: None } => return Ok(bytes),
+        Copied::Written { gap: Some(why), .. } => {
+            return Err(format!("{place} has the data on the node's disk, but may lack its last writes: {why}"));
+        }
+        Copied::Abandoned(reason) => reason,
+    };
+    empty(target).map_err(|error| unwritable(target, &error))?;
+    Err(match copy_round(folders, &stream, &mut answers)? {
+        Copied::Written { gap: Some(damage), .. } => {
+            format!("{place} can be restored, but is not of one instant, and {damage}")
+        }
+        Copied::Written { gap: None, .. } => format!(
+            "{place} can be restored, but is not of one instant, because {reason}; try again with a faster target, or when fewer writes come."
+        ),
+        Copied::Abandoned(reason) => format!("{reason}; empty {place} and try again."),
+    })
+}
+
+/// Copies the files of the next manifest.
+fn copy_round(folders: Folders<'_>, mut stream: &UnixStream, answers: &mut impl BufRead) -> Result<Copied, String> {
+    let Folders { data_dir, target } = folders;
+    let mut manifest: Manifest = receive(answers)?;
+    if manifest.format != if manifest.cold.is_some() { COLD_FORMAT } else { FORMAT } {
         return Err(format!("the node writes format {}, and this program {FORMAT}; use the node's release.", manifest.format));
     }
     if manifest.voter.is_none() && data_dir.join(ORDERED_FOLDER).join(voter::FILE_NAME).exists() {
@@ -284,19 +353,34 @@ pub fn copy(data_dir: &Path, target: &Path) -> Result<u64, String> {
     }
     // Until `state` is whole, neither a start nor a check takes the copy for a data folder.
     fs::write(target.join(state::FILE_NAME), "").map_err(|error| unwritable(target, &error))?;
-    let mut total_bytes = 0;
-    for (name, bytes) in &manifest.files {
-        total_bytes += copy_file((data_dir, target), name, *bytes, &stream).map_err(|error| {
+    let (mut bytes, mut log_bytes) = (0, 0);
+    for (name, most_bytes) in &manifest.files {
+        let file_bytes = copy_file(folders, name, *most_bytes, stream).map_err(|error| {
             // A file may be gone because the node has broken the backup off.
             _ = stream.shutdown(Shutdown::Write);
-            let reason = receive::<()>(&mut answers).err().filter(|_| error.kind() == io::ErrorKind::NotFound);
+            let reason = receive::<()>(answers).err().filter(|_| error.kind() == io::ErrorKind::NotFound);
             reason.unwrap_or_else(|| {
                 format!("{} was not copied: {error}; empty {} and try again.", name.display(), target.display())
             })
         })?;
+        *if name.starts_with(state::LOG_FOLDER) { &mut log_bytes } else { &mut bytes } += file_bytes;
+    }
+    match manifest
+        .cold
+        .as_ref()
+        .and_then(|cold| Some(cold.convert(manifest.state.log.take()?, folders, &mut heartbeat(stream))))
+    {
+        None => bytes += log_bytes,
+        Some(Ok(converted)) => (manifest.state.snapshot, bytes) = (Some(converted.snapshot), bytes + converted.bytes),
+        Some(Err(Failure::Target(sentence))) => return Err(sentence),
+        Some(Err(Failure::Source(reason))) => {
+            // A node that has gone shows at its next answer.
+            _ = stream.write_all(&[FALLBACK_WANTED]);
+            return Ok(Copied::Abandoned(reason));
+        }
     }
     _ = stream.shutdown(Shutdown::Write);
-    receive::<()>(&mut answers)?;
+    receive::<()>(answers)?;
     if let Some(owner) = &manifest.voter {
         owner
             .write(&target.join(ORDERED_FOLDER))
@@ -304,13 +388,34 @@ pub fn copy(data_dir: &Path, target: &Path) -> Result<u64, String> {
             .map_err(|error| unwritable(target, &error))?;
     }
     manifest.state.write(target).map_err(|error| unwritable(target, &error))?;
-    match manifest.gap {
-        Some(why) => Err(format!("{} has the data on the node's disk, but may lack its last writes: {why}", target.display())),
-        None => Ok(total_bytes),
+    Ok(Copied::Written { bytes, gap: manifest.gap })
+}
+
+/// Returns a function that sends a sign of life if the last one is old.
+fn heartbeat(mut node: &UnixStream) -> impl FnMut() {
+    let mut sent_at = Instant::now();
+    move || {
+        if sent_at.elapsed() > SILENCE_MAX / 60 {
+            sent_at = Instant::now();
+            _ = node.write_all(&[PIECE_COPIED]);
+        }
     }
 }
 
-fn copy_file((data_dir, target): (&Path, &Path), name: &Path, bytes: u64, mut node: &UnixStream) -> io::Result<u64> {
+/// Removes the files of an abandoned round. The folder had no others.
+fn empty(target: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(target)? {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() {
+            fs::remove_file(entry.path())?;
+        } else if entry.file_name() != "lost+found" {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn copy_file(Folders { data_dir, target }: Folders<'_>, name: &Path, bytes: u64, mut node: &UnixStream) -> io::Result<u64> {
     // The command may run as root, and the node does not.
     if !name.components().all(|part| matches!(part, Component::Normal(_))) {
         return Err(io::ErrorKind::InvalidFilename.into());
@@ -359,6 +464,10 @@ const SOCKET_NAME: &str = "control";
 /// The command's signs. Earlier releases send only the first, and take both for signs of life.
 const PIECE_COPIED: u8 = b'.';
 const FILE_COPIED: u8 = b'+';
+/// Only the answer to a manifest with stubs.
+const FALLBACK_WANTED: u8 = b'!';
+/// The format in such a manifest. The commands of earlier releases refuse it: they would copy the stubs without their values.
+const COLD_FORMAT: u16 = FORMAT + 200;
 /// How often the node looks whether the backup is in the way of its writes.
 const LOOK: Duration = Duration::from_millis(100);
 /// Longest wait for the thread of the ordered keyspace.

@@ -17,7 +17,7 @@ use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
 use super::status::Published;
 use super::tier::Tiering;
-use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, recovery, snapshots};
+use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, recovery, snapshots, tier};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::flash::Flash;
@@ -144,7 +144,11 @@ impl Keeper {
         let ends = stage.run(|core| Ok(core.disk().map(|(disk, _)| disk.storage().end().0)));
         let ends = ends.ok().and_then(|ends| ends.into_iter().collect::<Option<Vec<_>>>());
         if let Some(ends) = ends.filter(|_| has_log && self.logging.growing.is_none()) {
-            let noted = self.commit(|state| state.log.iter_mut().for_each(|log| log.ends.clone_from(&ends)));
+            let flash = self.flash.clone();
+            let noted = self.commit(|state| {
+                state.log.iter_mut().for_each(|log| log.ends.clone_from(&ends));
+                tier::note_unused(flash.as_deref(), state);
+            });
             noted.unwrap_or_else(|sentence| log::warn!("the end of the log is not noted: {sentence}"));
         }
         (self.wants_sweep, self.is_copied) = (true, false);

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use super::state::Layout;
 use super::status::{Loading, Published, Recovered};
+use super::tier::SpareRegions;
 use super::{Fsync, Keeper, Stage, numbers};
 use crate::disk::{self, Reader, Source};
 use crate::key;
@@ -38,6 +39,7 @@ struct Load<O> {
     new: Layout,
     moves: Vec<(u8, u8)>,
     skips_stubs: bool,
+    spare: Option<SpareRegions>,
     published: Arc<Published>,
     /// A core has failed or a signal has come, so the others need not go on.
     is_cancelled: AtomicBool,
@@ -48,6 +50,7 @@ pub(super) fn load<S: Source>(
     keeper: &Keeper,
     stage: &Stage,
     old: &Layout,
+    spare: Option<SpareRegions>,
     open: impl Fn(u16) -> Result<(S, Reader), String> + Send + Sync + 'static,
 ) -> Result<Vec<CoreLoad>, String> {
     let (published, started) = (&keeper.handle.published, Instant::now());
@@ -55,7 +58,8 @@ pub(super) fn load<S: Source>(
     let moves = numbers::restore(keeper.databases, &old.places);
     let (old, new) = (old.clone(), keeper.layout());
     let skips_stubs = keeper.tiering.loss.is_some();
-    let load = Arc::new(Load { open, old, new, moves, skips_stubs, published: published.clone(), is_cancelled: false.into() });
+    let load =
+        Arc::new(Load { open, old, new, moves, skips_stubs, spare, published: published.clone(), is_cancelled: false.into() });
     let (of_cores, mut looks_count) = (load.clone(), 0u64);
     let is_embedded = keeper.config.is_embedded;
     let mut watch = || {
@@ -133,6 +137,9 @@ where
                 }
                 let Some(records) = reader.next(&mut source).map_err(|error| error.to_string())? else { break };
                 loader.load(shard, records, now()).map_err(|error| error.to_string())?;
+                if let Some(spare) = self.spare.as_ref().filter(|_| shard.engine.needs_regions_early()) {
+                    spare.open()?;
+                }
                 if self.is_cancelled.load(Relaxed) {
                     return Ok(None);
                 }

@@ -10,6 +10,7 @@
 //! (`runtime::core::disk`).
 
 pub mod backup;
+mod cold_backup;
 pub(super) mod folder;
 mod keeper;
 mod loading;

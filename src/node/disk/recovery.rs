@@ -147,15 +147,15 @@ fn load_folder(keeper: &mut Keeper, stage: &Stage) -> Result<Vec<CoreLoad>, Stri
     match (state.log, state.snapshot, state.cold_reason) {
         (Some(log), ..) => {
             let log = log.cut_at_epoch(&path);
-            let read = log.clone();
-            let loads = loading::load(keeper, stage, &log.layout, move |core| read.open(&path, core))?;
+            let (read, spare) = (log.clone(), tier::SpareRegions::of(keeper, &log));
+            let loads = loading::load(keeper, stage, &log.layout, spare, move |core| read.open(&path, core))?;
             tier::check_newest(keeper, stage)?;
             // A full disk does not stop the start.
             _ = keeper.commit(|state| state.log = Some(log));
             Ok(loads)
         }
         (None, Some(snapshot), None) => {
-            loading::load(keeper, stage, &snapshot.layout.clone(), move |core| snapshot.open(&path, core))
+            loading::load(keeper, stage, &snapshot.layout.clone(), None, move |core| snapshot.open(&path, core))
         }
         (None, _, reason) => {
             reason.iter().for_each(|reason| log::warn!("the cache starts empty: {reason}"));

@@ -38,9 +38,16 @@ struct Attempt {
     /// Of the cores that have finished.
     results: Vec<Result<DamagedKeys, String>>,
     changes_count: u64,
-    /// `done` gets an error if the snapshot lacks damaged values, although it counts.
-    tells_damage: bool,
+    damage: Damage,
     done: Done,
+}
+
+/// The report on a snapshot that lacks damaged values. It counts either way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Damage {
+    Logged,
+    /// The caller also gets an error.
+    Error,
 }
 
 /// All that a core needs to write its file.
@@ -85,8 +92,7 @@ pub(super) fn order_snapshot(keeper: &mut Keeper, done: Done) -> Result<(), Refu
         return Err(Refused::Saving);
     }
     keeper.claim().map_err(Refused::Unable)?;
-    begin_snapshot(keeper, done);
-    keeper.saving.running.iter_mut().for_each(|attempt| attempt.tells_damage = true);
+    begin_snapshot(keeper, done, Damage::Error);
     Ok(())
 }
 
@@ -122,7 +128,7 @@ pub(super) fn tend_snapshots(keeper: &mut Keeper) -> Option<Duration> {
             pause => return pause,
         },
     };
-    begin_snapshot(keeper, done);
+    begin_snapshot(keeper, done, Damage::Logged);
     keeper.saving.running.is_none().then_some(RETRY_PAUSE)
 }
 
@@ -140,7 +146,7 @@ fn time_until_due(keeper: &Keeper) -> Option<Duration> {
     points.iter().map(pause).min().map(|pause| pause.max(retry))
 }
 
-fn begin_snapshot(keeper: &mut Keeper, done: Done) {
+fn begin_snapshot(keeper: &mut Keeper, done: Done, damage: Damage) {
     keeper.handle.published.node().saving_since = Some(Instant::now());
     let plan = match plan_snapshot(keeper) {
         Ok(plan) => plan,
@@ -148,7 +154,7 @@ fn begin_snapshot(keeper: &mut Keeper, done: Done) {
     };
     keeper.handle.published.refresh();
     let (handle, changes_count) = (keeper.persistence(), keeper.handle.published.changes_count());
-    keeper.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, tells_damage: false, done });
+    keeper.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, damage, done });
     keeper.on_cores(move |core| plan.start(core, move |result| handle.send(|keeper| handle_saved(keeper, result))));
 }
 
@@ -164,7 +170,7 @@ fn handle_saved(keeper: &mut Keeper, result: Result<DamagedKeys, String>) {
     if named.is_ok() {
         keeper.handle.published.node().saved_changes_count = attempt.changes_count;
     }
-    let (damage, done) = (keeper.saving.damage.clone().filter(|_| attempt.tells_damage), attempt.done);
+    let (damage, done) = (keeper.saving.damage.clone().filter(|_| attempt.damage == Damage::Error), attempt.done);
     end_snapshot(keeper, named, Box::new(move |result| done(result.and(damage.map_or(Ok(()), Err)))));
 }
 

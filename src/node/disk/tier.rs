@@ -5,15 +5,18 @@
 //!   stubs are saved      lock -> load -> open the log, replace it, or clear the memory file -> `renew` -> open the regions
 //! ```
 //!
-//! So no region is written while saved stubs count but no journal is open, and a start that is refused changes no value.
+//! So no region of a saved stub is written while no journal is open, and a start that is refused changes no value. A load that lacks
+//! memory gets the other regions early: see [`SpareRegions`].
 //!
 //! Lives here: this order. Not here: the files, and the reasons to refuse them (`node::flash`).
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
-use super::state::State;
+use super::state::{Generation, State};
 use super::{Keeper, MemoryFile, Stage, folder, loading};
+use crate::disk::Record;
+use crate::engine::flash::Stub;
 use crate::node::flash::{self, Flash, Past, SavedTier};
 use crate::node::options::Config;
 use crate::runtime::os::flash_files::Tier;
@@ -25,6 +28,49 @@ pub(super) struct Tiering {
     identity: Option<u64>,
     /// Why the start leaves out some cold values.
     pub loss: Option<String>,
+}
+
+/// The regions in which no record of a log has a value. Finding them takes one more pass over all logs.
+pub(super) struct SpareRegions {
+    flash: Arc<Flash>,
+    saved: SavedTier,
+    log: Generation,
+    data_dir: PathBuf,
+    opened: OnceLock<Result<(), String>>,
+}
+
+impl SpareRegions {
+    /// `None` unless the folder's log has stubs.
+    pub fn of(keeper: &Keeper, log: &Generation) -> Option<Self> {
+        let (flash, folder) = (keeper.flash.clone().filter(|_| keeper.tiering.identity.is_none())?, keeper.folder.as_ref()?);
+        let (saved, data_dir) = (folder.state.flash.clone()?, folder.path.clone());
+        Some(Self { flash, saved, log: log.clone(), data_dir, opened: OnceLock::new() })
+    }
+
+    /// Lets the cores spill into these regions. The first core that calls finds them, and the others wait for it.
+    pub fn open(&self) -> Result<(), String> {
+        self.opened.get_or_init(|| self.find().map(|spare| self.flash.regions().open_early(spare))).clone()
+    }
+
+    fn find(&self) -> Result<Vec<u32>, String> {
+        let regions = self.flash.regions();
+        // `state` must name a file before the log gets a stub of it.
+        let mut is_spare: Vec<bool> =
+            (0..regions.count()).map(|region| self.saved.has_region(regions.address_of(region))).collect();
+        for core in 0..self.log.layout.cores {
+            let (mut files, mut reader) = self.log.open(&self.data_dir, core)?;
+            while let Some(records) = reader.next(&mut files).map_err(|error| error.to_string())? {
+                for record in records {
+                    if let Record::Stub { replica, .. } = record
+                        && let Some(region) = Stub::of_value(replica.value).and_then(|stub| regions.region_of(&stub))
+                    {
+                        is_spare[region as usize] = false;
+                    }
+                }
+            }
+        }
+        Ok((0..regions.count()).filter(|region| is_spare[*region as usize]).collect())
+    }
 }
 
 /// The checks of the flash files that can be made while another process holds them.
@@ -57,7 +103,7 @@ pub(in crate::node) fn open_flash(keeper: &mut Keeper) -> Result<Option<Tier>, S
     if !past.has_stubs {
         begin(keeper)?;
     }
-    keeper.flash.as_ref().map(|flash| flash.tier(&keeper.config)).transpose()
+    Ok(keeper.flash.as_ref().map(|flash| flash.tier(&keeper.config)))
 }
 
 /// Refuses an earlier copy of a store's files from the same run, which has their identity. Renewing that would lock the right files out.
@@ -107,6 +153,12 @@ pub(super) fn renew(keeper: &mut Keeper) -> Result<(), String> {
     keeper.tiering.identity = Some(identity);
     flash.open_regions();
     Ok(())
+}
+
+/// Marks the files without values at a stop, so that the next start can do without them. The cores write no more.
+pub(super) fn note_unused(flash: Option<&Flash>, state: &mut State) {
+    let Some((flash, saved)) = flash.zip(state.flash.as_mut()) else { return };
+    saved.files.iter_mut().for_each(|file| file.is_unused = flash.regions().is_file_unused(file.number.into()));
 }
 
 const OUTDATED: &str = "--flash lacks the newest values of the log, so it is an earlier copy or damaged; \

@@ -3,12 +3,11 @@
 //! A new file gets its head before its space, so a crash leaves a file that is empty or can be recognised.
 //!
 //! Lives here: the system calls, and a sentence for each of their errors. Not here: the files as a set (`mod`).
-//! Unsafe lives here: `fcntl` and `access`.
+//! Unsafe lives here: `access`.
 
 use std::ffi::CString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -25,7 +24,7 @@ use crate::runtime::os::disk_files;
 use crate::runtime::os::sys;
 use crate::runtime::os::sys::free_bytes;
 
-/// A file that this node has locked. It is unlocked when this is dropped, although the cores may still have it open.
+/// A file that this node has locked. The lock ends with the last use of the file, which may be a late write of a core.
 pub(super) struct Locked {
     pub option: FlashFile,
     pub file: File,
@@ -53,22 +52,22 @@ pub(super) enum Place {
     New(PathBuf),
 }
 
-/// Checks a file that another process may still hold. `data_dir` need not exist yet.
-pub(super) fn look(option: &FlashFile, data_dir: Option<&Path>) -> Result<Look, String> {
+/// Checks a file that another process may still hold. `data_dir` need not exist yet. `heads` are those of `SavedTier::heads_at`.
+pub(super) fn look(option: &FlashFile, data_dir: Option<&Path>, heads: &[Head]) -> Result<Look, String> {
     let path = &option.path;
     let looked = match fs::metadata(path) {
-        Ok(metadata) => look_at_file(option, &metadata),
+        Ok(metadata) => look_at_file(option, &metadata, heads),
         Err(error) if error.kind() == ErrorKind::NotFound => look_at_folder(option, data_dir),
         Err(error) => Err(unusable(&error)),
     };
     looked.map_err(|fault| sentence(path, &fault))
 }
 
-fn look_at_file(option: &FlashFile, metadata: &Metadata) -> Result<Look, String> {
+fn look_at_file(option: &FlashFile, metadata: &Metadata, heads: &[Head]) -> Result<Look, String> {
     check_kind(&option.path, metadata)?;
     let file = File::options().read(true).write(true).open(&option.path).map_err(|error| unusable(&error))?;
     Ok(Look {
-        found: read_own_head(&file, option)?,
+        found: read_own_head(&file, option, heads)?,
         place: Place::Existing { device: metadata.dev(), inode: metadata.ino() },
         length_bytes: metadata.len(),
         device: metadata.dev(),
@@ -112,7 +111,7 @@ pub(in crate::node) fn is_in(path: &Path, folder: Option<&Path>) -> bool {
 
 impl Locked {
     /// Opens or creates the file, and changes nothing in it.
-    pub fn open(option: &FlashFile) -> Result<Self, String> {
+    pub fn open(option: &FlashFile, heads: &[Head]) -> Result<Self, String> {
         let path = &option.path;
         let open = || {
             let is_new = !path.exists();
@@ -121,7 +120,10 @@ impl Locked {
             process::when_free(LOCK_WAIT, || sys::flock(&file, libc::LOCK_EX)).map_err(|error| unlockable(&error))?;
             let metadata = file.metadata().map_err(|error| unusable(&error))?;
             check_kind(path, &metadata)?;
-            let found = read_own_head(&file, option)?;
+            let found = read_own_head(&file, option, heads)?;
+            if matches!(found, Found::Whole(_)) && read_head(&file) != Ok(found) {
+                log::warn!("{}", sentence(path, "has a damaged head, which is written again; check that disk"));
+            }
             Ok(Self { option: option.clone(), file, found, old_bytes: (!is_new).then_some(metadata.len()) })
         };
         open().map_err(|fault: String| sentence(path, &fault))
@@ -134,12 +136,20 @@ impl Locked {
     /// Gives the file at least its size. A file without a head of pbcache gets this one.
     pub fn allocate(&self, head: Head) -> Result<(), String> {
         let allocate = || {
+            if self.old_bytes() == 0 {
+                sys::forbid_copy_on_write(&self.file);
+            }
             if matches!(self.found, Found::Empty | Found::Foreign) {
                 self.write_head(head)?;
-                let path = self.option.path.canonicalize()?;
-                File::open(path.parent().unwrap_or(&path))?.sync_all()?;
+                sync_name(&self.option.path)?;
             }
-            disk_files::allocate(&self.file, self.option.size_bytes)?;
+            match disk_files::allocate(&self.file, self.option.size_bytes) {
+                // btrfs asks for the space of an existing file again. A full disk must not keep its values from being read.
+                Err(error) if is_full(&error) && matches!(self.found, Found::Whole(_)) => {
+                    disk_files::allocate_range(&self.file, self.old_bytes()..self.option.size_bytes)?;
+                }
+                allocated => allocated?,
+            }
             self.file.sync_all()
         };
         allocate().map_err(|error| self.unwritable(&error))
@@ -159,10 +169,25 @@ impl Locked {
         stamped.map_err(|error| self.unwritable(&error))
     }
 
-    /// False if the file system has no direct I/O.
-    pub fn bypass_page_cache(&self) -> bool {
-        // SAFETY: no pointers.
-        unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) == 0 }
+    /// Writes the file again under its name, if it was deleted meanwhile.
+    pub fn rescue(&self) -> Result<(), String> {
+        let path = &self.option.path;
+        if self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0) {
+            return Ok(());
+        }
+        log::warn!("{}", sentence(path, "was deleted, and is written again"));
+        let rescue = || {
+            let copy = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+            let mut blocks = Blocks::zeroed(COPY_BYTES);
+            for offset in (0..self.option.size_bytes).step_by(COPY_BYTES) {
+                let count = self.file.read_at(&mut blocks, offset)?;
+                copy.write_all_at(&blocks[..count], offset)?;
+            }
+            copy.sync_all()?;
+            sync_name(path)
+        };
+        rescue()
+            .map_err(|error| sentence(path, &format!("was deleted, and cannot be written again: {error}; restore a backup")))
     }
 
     pub fn unwritable(&self, error: &io::Error) -> String {
@@ -181,10 +206,10 @@ impl Locked {
     }
 }
 
-impl Drop for Locked {
-    fn drop(&mut self) {
-        _ = sys::flock(&self.file, libc::LOCK_UN);
-    }
+/// Makes the name of a new file durable.
+fn sync_name(path: &Path) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    File::open(path.parent().unwrap_or(&path))?.sync_all()
 }
 
 /// Errors are half a sentence with the remedy, as in the functions below.
@@ -195,10 +220,14 @@ fn unlockable(error: &io::Error) -> String {
     }
 }
 
-pub(super) fn read_head(file: &File) -> Result<Found, String> {
+fn read_first_block(file: &File) -> Result<Vec<u8>, String> {
     let mut block = Blocks::zeroed(Regions::HEAD_BYTES as usize);
     let count = file.read_at(&mut block, 0).map_err(|error| format!("cannot be read: {error}; check the disk"))?;
-    match Head::decode(&block[..count]) {
+    Ok(block[..count].to_vec())
+}
+
+pub(super) fn read_head(file: &File) -> Result<Found, String> {
+    match Head::decode(&read_first_block(file)?) {
         Found::Newer { format } => Err(format!(
             "was written by a newer pbcache (format {format}), and this one reads up to format {FORMAT}; use the newer release"
         )),
@@ -206,14 +235,28 @@ pub(super) fn read_head(file: &File) -> Result<Found, String> {
     }
 }
 
-/// Refuses a file that this node may not overwrite.
-fn read_own_head(file: &File, option: &FlashFile) -> Result<Found, String> {
+/// Refuses a file that this node may not overwrite. A damaged head counts as the one of `heads` that it was: the values have checksums.
+fn read_own_head(file: &File, option: &FlashFile, heads: &[Head]) -> Result<Found, String> {
+    let block = read_first_block(file)?;
+    if !matches!(Head::decode(&block), Found::Whole(_)) {
+        if begins_with_zeros(file) {
+            return Ok(Found::Empty);
+        } else if let Some(head) = heads.iter().find(|head| head.is_damaged_in(&block)) {
+            return Ok(Found::Whole(*head));
+        }
+    }
     match read_head(file)? {
         Found::Foreign if !option.replaces_foreign => {
             Err("is not a flash file of pbcache; delete it, or give another path".into())
         }
         found => Ok(found),
     }
+}
+
+/// Whether a file looks like one of `fallocate` or `truncate`. The images of file systems have their first bytes earlier.
+fn begins_with_zeros(file: &File) -> bool {
+    let mut blocks = Blocks::zeroed(COPY_BYTES);
+    file.read_at(&mut blocks, 0).is_ok() && blocks.iter().all(|byte| *byte == 0)
 }
 
 fn check_kind(path: &Path, metadata: &Metadata) -> Result<(), String> {
@@ -239,3 +282,5 @@ pub(super) fn sentence(path: &Path, fault: &str) -> String {
 
 /// Longest wait for a file's lock, which a killed node keeps until its requests to the disk have ended. After 4 s, a disk counts as hung.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
+/// The bytes of one read of a whole file.
+const COPY_BYTES: usize = 1 << 20;

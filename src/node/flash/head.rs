@@ -48,6 +48,14 @@ impl Head {
         block
     }
 
+    /// Whether a first block is this head with a few wrong bytes, or has lost its first sector. The head of another file or
+    /// another format differs in the eight bytes of its checksum at least.
+    pub fn is_damaged_in(&self, block: &[u8]) -> bool {
+        let Some(sector) = block.get(..SECTOR_BYTES) else { return false };
+        let wrong_count = sector.iter().zip(&self.encode()[..ENCODED_BYTES]).filter(|(found, own)| found != own).count();
+        wrong_count <= WRONG_BYTES_MAX || sector.iter().all(|byte| *byte == 0)
+    }
+
     pub fn decode(bytes: &[u8]) -> Found {
         let Some(rest) = bytes.strip_prefix(MAGIC) else { return if bytes.is_empty() { Found::Empty } else { Found::Foreign } };
         let fields = || {
@@ -66,6 +74,9 @@ impl Head {
     }
 }
 
+const ENCODED_BYTES: usize = 38;
+const SECTOR_BYTES: usize = 512;
+const WRONG_BYTES_MAX: usize = 4;
 const MAGIC: &[u8] = b"pbcache flash\n";
 pub(super) const FORMAT: u16 = 1;
 const NEWER: u16 = FORMAT + 1;
@@ -77,7 +88,7 @@ mod tests {
     #[test]
     fn a_head_that_is_cut_or_has_a_flipped_bit_is_not_whole() {
         let head = Head { identity: 0x0102_0304_0506_0708, region_bytes: 2 << 20, number: 3, is_precious: true };
-        let bytes = head.encode()[..38].to_vec();
+        let bytes = head.encode()[..ENCODED_BYTES].to_vec();
         assert_eq!(bytes[..30], *b"pbcache flash\n\x01\0\x08\x07\x06\x05\x04\x03\x02\x01\0\0\x20\0\x03\x01");
         assert_eq!(Head::decode(&bytes), Found::Whole(head));
         for bit in 0..bytes.len() * 8 {

@@ -16,9 +16,11 @@ mod head;
 mod saved;
 pub(super) mod statistics;
 pub(super) mod troubles;
+pub(super) mod values;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub(super) use self::file::is_in;
 use self::file::{Locked, Look, sentence};
@@ -29,13 +31,18 @@ use super::control::units;
 use super::options::Config;
 use super::options::flash::FlashFile;
 use crate::engine::flash::{Address, Options, Regions};
+use crate::runtime::os::disk_files::bypass_page_cache;
 use crate::runtime::os::flash_files::{FlashFiles, Tier};
 
-/// The locked files of a node. Another process can have them when this is dropped.
+/// The locked files of a node. Another process can have them when this is dropped, and their last write has ended.
 pub(crate) struct Flash {
     files: Vec<Numbered>,
+    /// The cores' descriptors of the files.
+    shared: Arc<FlashFiles>,
     regions: Arc<Regions>,
     data_dir: Option<PathBuf>,
+    /// A log needs the files for values that may not be lost.
+    is_precious: AtomicBool,
 }
 
 struct Numbered {
@@ -55,6 +62,10 @@ impl<'a> Past<'a> {
     fn with_stubs(self) -> Option<&'a SavedTier> {
         self.saved.filter(|_| self.has_stubs)
     }
+
+    fn heads_at(self, option: &FlashFile, data_dir: Option<&Path>) -> Vec<Head> {
+        self.saved.map(|saved| saved.heads_at(&option.path, data_dir)).unwrap_or_default()
+    }
 }
 
 /// The checks that can be made while another process holds the files. Changes nothing.
@@ -73,7 +84,10 @@ pub(super) fn check(config: &Config, past: Past<'_>) -> Result<Option<String>, S
         let most = Address::FILE_BYTES_MAX >> 30;
         return Err(sentence(&option.path, &format!("is too large; give at most {most}G for one file, and further files")));
     }
-    let looks = options.iter().map(|option| file::look(option, data_dir)).collect::<Result<Vec<_>, _>>()?;
+    let looks = options
+        .iter()
+        .map(|option| file::look(option, data_dir, &past.heads_at(option, data_dir)))
+        .collect::<Result<Vec<_>, _>>()?;
     for (index, option) in options.iter().enumerate() {
         check_beside(option, &looks[index], &looks[..index], past)?;
     }
@@ -95,11 +109,12 @@ fn check_loss(config: &Config, past: Past<'_>, looks: &[Look]) -> Result<Option<
         let path = entry.path_in(config.options.data_dir.as_deref());
         Some(format!("the last run's --flash {}:{}m {fault}", path.display(), entry.size_bytes.div_ceil(1 << 20)))
     };
-    match saved.files.iter().find_map(loss_of) {
+    match saved.files.iter().filter(|entry| !entry.is_unused).find_map(loss_of) {
         Some(loss) if saved.is_precious && !config.disk.allows_loss => Err(format!(
             "{loss}, so acknowledged writes would be lost; give that file as it was, restore a backup, or start once with --allow_loss."
         )),
-        loss => Ok(loss),
+        // The log may have outdated stubs of an unused file.
+        loss => Ok(loss.or_else(|| saved.files.iter().find_map(loss_of))),
     }
 }
 
@@ -165,19 +180,22 @@ impl Flash {
         let mut locked = Vec::new();
         let prepared = options
             .iter()
-            .try_for_each(|option| Locked::open(option).map(|file| locked.push(file)))
+            .try_for_each(|option| {
+                Locked::open(option, &past.heads_at(option, data_dir.as_deref())).map(|file| locked.push(file))
+            })
             .and_then(|()| prepare(config, past, &locked));
         let (numbers, regions) = prepared.inspect_err(|_| locked.iter().for_each(Locked::undo))?;
-        let cached: Vec<_> = locked.iter().filter(|file| !file.bypass_page_cache()).collect();
+        let cached: Vec<_> = locked.iter().filter(|file| !bypass_page_cache(&file.file)).collect();
         if let Some(file) = cached.first() {
             log::warn!("the file system of --flash {} has no direct I/O: the page cache is used", file.option.path.display());
         }
-        let files = locked.into_iter().zip(numbers).map(|(locked, number)| Numbered { locked, number }).collect();
-        Ok(Some(Self { files, regions: Arc::new(regions), data_dir }))
+        let files: Vec<_> = locked.into_iter().zip(numbers).map(|(locked, number)| Numbered { locked, number }).collect();
+        let shared = Arc::new(share(&files)?);
+        Ok(Some(Self { files, shared, regions: Arc::new(regions), data_dir, is_precious: AtomicBool::new(false) }))
     }
 
     /// The part that the cores share.
-    pub(super) fn tier(&self, config: &Config) -> Result<Tier, String> {
+    pub(super) fn tier(&self, config: &Config) -> Tier {
         let flash = &config.flash;
         let options = Options {
             value_bytes_min: flash.value_bytes_min,
@@ -185,19 +203,22 @@ impl Flash {
             write_bytes_per_s: flash.write_bytes_per_s.div_ceil(config.options.cores.into()),
             is_durable: config.options.data_dir.is_some() || config.memory_file().is_some(),
         };
-        // No address has the number of a gap, so any file can stand there.
-        let file_at = |number: u8| {
-            let Numbered { locked, .. } = self.files.iter().find(|file| file.number == number).unwrap_or(&self.files[0]);
-            locked.file.try_clone().map_err(|error| locked.unwritable(&error))
-        };
-        let last = self.files.iter().map(|file| file.number).max().unwrap_or(0);
-        let files = (0..=last).map(file_at).collect::<Result<_, _>>()?;
-        Ok(Tier { options, regions: self.regions.clone(), files: Arc::new(FlashFiles::new(files)) })
+        Tier { options, regions: self.regions.clone(), files: self.shared.clone() }
+    }
+
+    pub(super) fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
+    /// Writes the deleted files of a store again. The cores have ended.
+    pub(super) fn rescue(&self) -> Result<(), String> {
+        self.files.iter().filter(|_| self.is_precious.load(Relaxed)).try_for_each(|file| file.locked.rescue())
     }
 
     /// Gives all files this identity, durably.
     pub(super) fn stamp(&self, identity: u64, is_precious: bool) -> Result<(), String> {
         let region_bytes = self.regions.region_bytes() as u32;
+        self.is_precious.store(is_precious, Relaxed);
         self.files
             .iter()
             .try_for_each(|file| file.locked.stamp(Head { identity, region_bytes, number: file.number, is_precious }))
@@ -214,11 +235,28 @@ impl Flash {
             let FlashFile { path, size_bytes, .. } = &locked.option;
             let name = path.file_name().filter(|_| is_in(path, self.data_dir.as_deref())).map(Path::new);
             let path = name.map_or_else(|| std::path::absolute(path).unwrap_or_else(|_| path.clone()), PathBuf::from);
-            SavedFile { number: *number, size_bytes: *size_bytes, path: path.to_string_lossy().into_owned() }
+            SavedFile { number: *number, size_bytes: *size_bytes, path: path.to_string_lossy().into_owned(), is_unused: false }
         };
         let files = self.files.iter().map(entry).collect();
         SavedTier { identity, next: None, region_bytes: self.regions.region_bytes() as u32, is_precious, files }
     }
+}
+
+impl Drop for Flash {
+    fn drop(&mut self) {
+        self.shared.close().unwrap_or_else(|error| log::warn!("--flash stays locked until this process ends: {error}"));
+    }
+}
+
+/// Duplicates the descriptors for the cores, in the order of the files' numbers.
+fn share(files: &[Numbered]) -> Result<FlashFiles, String> {
+    // No address has the number of a gap, so any file can stand there.
+    let file_at = |number: u8| {
+        let Numbered { locked, .. } = files.iter().find(|file| file.number == number).unwrap_or(&files[0]);
+        locked.file.try_clone().map_err(|error| locked.unwritable(&error))
+    };
+    let last = files.iter().map(|file| file.number).max().unwrap_or(0);
+    (0..=last).map(file_at).collect::<Result<_, _>>().map(FlashFiles::new)
 }
 
 /// Numbers and allocates the files.

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::head::Found;
+use super::head::{Found, Head};
 use crate::engine::flash::{Address, Regions};
 
 /// The names of the fields are part of the format.
@@ -36,6 +36,9 @@ pub(crate) struct SavedFile {
     pub size_bytes: u64,
     /// Absolute, or a name in the data folder, which may be moved.
     pub path: String,
+    /// The last run has stopped with no value in the file. Releases before this field ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unused: bool,
 }
 
 impl SavedTier {
@@ -53,8 +56,29 @@ impl SavedTier {
         });
     }
 
+    /// Whether the region with this address lies in a file that a later start will ask for.
+    pub fn has_region(&self, address: Address) -> bool {
+        let region_bytes = u64::from(self.region_bytes);
+        let has_it = |file: &SavedFile| address.offset() / region_bytes < file.size_bytes / region_bytes;
+        self.files.iter().any(|file| usize::from(file.number) == address.file() && !file.is_unused && has_it(file))
+    }
+
     pub(super) fn has_identity(&self, identity: u64) -> bool {
         identity == self.identity || Some(identity) == self.next
+    }
+
+    /// The heads that the file at this path may have had.
+    pub(super) fn heads_at(&self, path: &Path, data_dir: Option<&Path>) -> Vec<Head> {
+        let is_it = |file: &&SavedFile| {
+            file.path_in(data_dir).canonicalize().is_ok_and(|saved| path.canonicalize().is_ok_and(|path| path == saved))
+        };
+        let Some(&SavedFile { number, .. }) = self.files.iter().find(is_it) else { return Vec::new() };
+        let head = |identity: u64, is_precious: bool| Head { identity, region_bytes: self.region_bytes, number, is_precious };
+        self.next
+            .into_iter()
+            .chain([self.identity])
+            .flat_map(|identity| [head(identity, true), head(identity, false)])
+            .collect()
     }
 
     /// The entry of a file with this head.

@@ -28,7 +28,7 @@ impl FlashFigures {
         let tier = shared.services.flash.get()?;
         let error = cores.iter().find_map(|core| core.last_error);
         Some(Self {
-            rows: [space_rows(tier, cores), traffic_rows(cores), trouble_rows(cores)].concat(),
+            rows: [space_rows(tier, cores), traffic_rows(cores), trouble_rows(tier, cores)].concat(),
             error: error.map(|Errno(number)| std::io::Error::from_raw_os_error(number).to_string()),
         })
     }
@@ -135,7 +135,7 @@ fn space_rows(Tier { regions, .. }: &Tier, cores: &[Statistics]) -> Vec<Statisti
         gauge("live_bytes", "Bytes of these values, after compression", sum(cores, |core| core.live_bytes)),
         gauge("limit_bytes", "Bytes of all regions of the files", count * regions.region_bytes()),
         gauge("kept_bytes", "Bytes of the values on flash that may not be evicted", regions.kept_bytes()),
-        gauge("kept_limit_bytes", "Bound of the bytes that may not be evicted", regions.kept_bytes_max()),
+        gauge("kept_limit_bytes", "Bound of the bytes that may not be evicted", regions.kept_capacity_bytes()),
         gauge("region_bytes", "Size of a region", regions.region_bytes()),
         gauge("regions", "Regions of the files", count),
         gauge("regions_free", "Regions that are free", regions.free_count().into()),
@@ -160,7 +160,7 @@ fn traffic_rows(cores: &[Statistics]) -> Vec<Statistic> {
     ]
 }
 
-fn trouble_rows(cores: &[Statistics]) -> Vec<Statistic> {
+fn trouble_rows(tier: &Tier, cores: &[Statistics]) -> Vec<Statistic> {
     let waited_ms = cores.iter().map(|core| core.waited_ms).max().unwrap_or(0);
     let is_failing = cores.iter().any(|core| core.has_failed_write);
     vec![
@@ -182,6 +182,7 @@ fn trouble_rows(cores: &[Statistics]) -> Vec<Statistic> {
         counter("checksum_errors", "Reads that returned wrong bytes", sum(cores, |core| core.checksum_errors_count)),
         counter("write_errors", "Writes that the disk has failed", sum(cores, |core| core.write_errors_count)),
         gauge("write_failed", "1 while a failed write is being retried", is_failing.into()),
+        gauge("file_deleted", "1 if a file was deleted while the node runs", tier.files.has_deleted().into()),
         gauge("oldest_io_us", "Age of the oldest read or write that is under way", waited_ms.saturating_mul(1000)),
     ]
 }

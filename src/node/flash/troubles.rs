@@ -57,7 +57,16 @@ struct Trouble {
     end: &'static str,
 }
 
-const TROUBLES: [Trouble; 4] = [
+const TROUBLES: [Trouble; 5] = [
+    Trouble {
+        holds: |figures| figures.get("file_deleted") > 0,
+        count: |_| 0,
+        sentence: |_| {
+            "a file of the flash tier was deleted, so a crash would lose its values; make a backup, and restart the node gracefully"
+                .into()
+        },
+        end: "the flash tier has all its files again",
+    },
     Trouble {
         holds: |figures| figures.get("kept_bytes") >= figures.get("kept_limit_bytes").max(1),
         count: |_| 0,

@@ -19,10 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::members::Members;
 use super::preview::Preview;
 use super::survey::Survey;
-use crate::call::Kind;
-use crate::command::Value;
 use crate::engine::{Cursor, Engine};
-use crate::limits;
 use crate::node::control::Cores;
 use crate::node::control::rpc::{Request, RpcClient};
 use crate::runtime::core::Core;
@@ -236,12 +233,10 @@ impl Rooms {
 
 /// Estimates `FlashRoom::resident_bytes` of one core from a sample of its items.
 fn resident_bytes(engine: &mut Engine, now: Timestamp) -> u64 {
-    let (mut count, mut bytes, item_bytes_max) = (0, 0, engine.item_bytes_max() as usize);
+    let (mut count, mut bytes, rule) = (0, 0, engine.spill_rule());
     engine.walk_copies(Cursor::default(), now, SAMPLE_ITEMS, &mut |item| {
         let value_bytes = item.value.len() as u64;
-        let is_plain = matches!(item.typing.kind, Kind::HASH | Kind::LIST | Kind::SET | Kind::ZSET);
-        let can_pack = is_plain && value_bytes <= item_bytes_max.min(limits::SPILLED_COLLECTION_BYTES_MAX) as u64;
-        let stays = (matches!(item.value, Value::Large(_)) && !can_pack) || value_bytes < SPILLED_BYTES_MIN;
+        let stays = !rule.takes(item.typing.kind, item.value) || value_bytes < SPILLED_BYTES_MIN;
         count += u64::from(!item.tombstone);
         bytes += RECORD_BYTES + item.key.bytes.len() as u64 + if stays { value_bytes } else { STUB_BYTES };
     });

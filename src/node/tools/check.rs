@@ -29,7 +29,7 @@ pub fn run(folder: &Path) -> Result<String, String> {
     if let Some(log) = &state.log {
         if let Some(tier) = &state.flash {
             for entry in &tier.files {
-                let outcome = report.audit.open(tier, entry, folder);
+                let outcome = report.audit.values.open(tier, entry, folder);
                 report.add("flash file", outcome);
             }
         }

@@ -254,9 +254,9 @@ impl Access {
         self.reader.finish(self.shards[usize::from(core.0)].get()?, lookup, key, standpoint)
     }
 
-    /// See [`direct::guess_value_bytes`].
-    pub fn guess_value_bytes(&self, core: ShardId, key: &Key<'_>) -> Option<usize> {
-        direct::guess_value_bytes(self.shards[usize::from(core.0)].get()?, key)
+    /// See [`direct::guess_copied_bytes`].
+    pub fn guess_copied_bytes(&self, core: ShardId, key: &Key<'_>) -> Option<usize> {
+        direct::guess_copied_bytes(self.shards[usize::from(core.0)].get()?, key)
     }
 
     /// Whether all their cores are quiet, and the items are unchanged after that.

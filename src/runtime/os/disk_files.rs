@@ -11,12 +11,15 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
-use crate::disk::{Action, Ask, Fault, Source};
+use super::sys;
+use crate::disk::{Action, Ask, Fault, SnapshotWriter, Source};
+use crate::limits::DISK_BLOCK_BYTES;
 
 /// The files that requests have opened, and the one that is being recovered.
 #[derive(Default)]
@@ -56,6 +59,15 @@ impl Files {
             _ => _ = table.remove(&ask.path),
         }
         ask
+    }
+
+    /// Runs all requests that a snapshot's writer has now.
+    pub(crate) fn serve(&mut self, writer: &mut SnapshotWriter) {
+        while let Some(ask) = writer.poll() {
+            let mut job = self.begin(ask);
+            let result = job.run();
+            writer.handle(self.end(job), result);
+        }
     }
 
     pub(in crate::runtime) fn close_logs(&mut self) {
@@ -158,23 +170,36 @@ fn opened<'a>(file: &'a mut Option<Arc<File>>, path: &Path) -> io::Result<&'a Fi
 fn open(path: &Path, creates: bool) -> io::Result<Arc<File>> {
     static SAID: Once = Once::new();
     let file = File::options().read(true).write(true).create(creates).truncate(false).mode(0o600).open(path)?;
-    // SAFETY: no pointers.
-    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } != 0 {
+    if !bypass_page_cache(&file) {
         SAID.call_once(|| log::warn!("the file system of {} has no direct I/O: the page cache is used", path.display()));
     }
     Ok(Arc::new(file))
 }
 
+/// Turns direct I/O on. False if the file has none in blocks of `DISK_BLOCK_BYTES`: requests would fail, or use the page cache unseen.
+pub(crate) fn bypass_page_cache(file: &File) -> bool {
+    let fits = |alignment: u32| DISK_BLOCK_BYTES.is_multiple_of(alignment as usize);
+    // SAFETY: no pointers.
+    sys::direct_io_alignment(file).is_none_or(fits)
+        && unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } == 0
+}
+
 /// Makes a file at least `bytes` long, with its blocks reserved where the file system can do that.
 pub(crate) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
-    if bytes == 0 {
+    allocate_range(file, 0..bytes)
+}
+
+/// Works like `allocate`, and reserves only a part of the file.
+pub(crate) fn allocate_range(file: &File, Range { start, end: bytes }: Range<u64>) -> io::Result<()> {
+    if bytes <= start {
         return Ok(());
     }
     // SAFETY: no pointers.
-    let reserved = retry(|| match unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, bytes as libc::off_t) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    });
+    let reserved =
+        retry(|| match unsafe { libc::fallocate(file.as_raw_fd(), 0, start as libc::off_t, (bytes - start) as libc::off_t) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        });
     match reserved {
         Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => file.set_len(bytes.max(file.metadata()?.len())),
         reserved => reserved,

@@ -1,6 +1,6 @@
 //! Wraps the few system calls that none of our dependencies offers.
 //!
-//! Lives here: eventfd, timerfd, pipe, socket calls that never wait, a thread's scheduling policy, free disk space. Not here: io_uring (`uring`),
+//! Lives here: eventfd, timerfd, pipe, socket calls that never wait, a thread's scheduling policy, facts of files. Not here: io_uring (`uring`),
 //! sockets with options (`io::listener`).
 //! Unsafe lives here: foreign calls with plain integers and owned descriptors.
 
@@ -48,6 +48,44 @@ pub(crate) fn flock(file: &std::fs::File, operation: libc::c_int) -> io::Result<
     // SAFETY: the descriptor is open, and the call takes no pointer.
     let result = unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Makes a descriptor refer to no file, while its number stays taken. Reads and writes in flight keep the file open; later ones fail.
+pub(super) fn detach(file: &File) -> io::Result<()> {
+    let other = new_eventfd()?;
+    // SAFETY: no pointers. Both descriptors are open, and stay so.
+    if unsafe { libc::dup3(other.as_raw_fd(), file.as_raw_fd(), libc::O_CLOEXEC) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// The alignment that direct I/O on a file needs, in memory and on disk; 0 if it has none. `None` if the kernel does not tell.
+pub(super) fn direct_io_alignment(file: &File) -> Option<u32> {
+    // `struct statx` of statx(2) as words, because `libc` lacks it for musl.
+    const MASK: usize = 0;
+    const MEMORY_ALIGNMENT: usize = 0x98 / 4;
+    const OFFSET_ALIGNMENT: usize = 0x9c / 4;
+    const STATX_DIOALIGN: u32 = 0x2000;
+    let mut words = [0u32; 64];
+    // SAFETY: the kernel reads the empty name, and writes 256 bytes to the array. Both live during the call.
+    let result = unsafe {
+        libc::syscall(libc::SYS_statx, file.as_raw_fd(), c"".as_ptr(), libc::AT_EMPTY_PATH, STATX_DIOALIGN, words.as_mut_ptr())
+    };
+    (result == 0 && words[MASK] & STATX_DIOALIGN != 0).then_some(words[MEMORY_ALIGNMENT].max(words[OFFSET_ALIGNMENT]))
+}
+
+/// Asks a file system such as btrfs to overwrite an empty file's blocks in place, so that its reserved space suffices. Others refuse.
+pub(crate) fn forbid_copy_on_write(file: &File) {
+    const FS_NOCOW_FL: libc::c_int = 0x0080_0000;
+    let mut flags: libc::c_int = 0;
+    // SAFETY: each call reads or writes one `int`, which lives during it.
+    unsafe {
+        if libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETFLAGS, &raw mut flags) == 0 {
+            flags |= FS_NOCOW_FL;
+            libc::ioctl(file.as_raw_fd(), libc::FS_IOC_SETFLAGS, &raw const flags);
+        }
+    }
 }
 
 /// Creates a timerfd that is not running.

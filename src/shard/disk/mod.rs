@@ -20,11 +20,13 @@ use crate::limits;
 use crate::time::{Monotonic, Timestamp};
 
 mod duplicates;
+mod last_stubs;
 pub(super) mod loader;
 pub(super) mod records;
 mod saver;
 
 use duplicates::Duplicates;
+pub(crate) use last_stubs::{LastStubs, Removals, Role};
 pub use loader::{LoadError, Loaded, Loader};
 use records::record;
 pub use saver::Saver;

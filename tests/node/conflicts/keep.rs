@@ -81,6 +81,24 @@ fn losers_outlive_a_restart_during_the_split() {
     }
 }
 
+/// Symptom: nodes with an empty flash file kept 437 of 1,000 losers of 8 KiB. Cause: losers did not spill, and had a bound in memory.
+#[test]
+#[ignore = "slow"]
+fn losers_beyond_their_bound_in_memory_go_to_flash() {
+    let mut ring = CabledRing::start("-m 16 --flash 128m --database 0=keep");
+    let value = |key: u64, side: &str| format!("{side}{key:05}").repeat(1400);
+    let sets = |side| (0..600).map(|key| format!("SET k{key} {}", value(key, side))).collect::<Vec<_>>().join("; ");
+    ring.split(&sets("a"), &sets("b"));
+    ring.await_losers(600);
+    let mut client = ring.redis(0);
+    (0..2500).for_each(|key| assert_eq!(client.call(&["SET", &format!("other{key}"), &value(key, "c")]), "OK"));
+    ring.restart();
+    let mut client = ring.redis(1);
+    for key in 0..600 {
+        assert!(siblings(&mut client, &format!("k{key}")) == ["b", "a"].map(|side| format!("string nil {}", value(key, side))));
+    }
+}
+
 #[test]
 fn a_resolution_that_is_stale_or_wrong_changes_nothing() {
     let ring = CabledRing::start("");

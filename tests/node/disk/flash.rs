@@ -6,10 +6,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use support::node::Node;
+use support::redis::Redis;
 use support::wait::until;
 
 use super::folder::{PATIENCE, Run, Site, array};
@@ -172,6 +173,173 @@ fn a_backup_needs_no_flash_file_and_check_reads_it() {
     assert!(site.start(&format!("{LOGGED} --allow_loss")).say("SAVE").starts_with('-'));
     fs::remove_file(site.data.join("flash")).unwrap();
     assert!(tool("check", &site, None).unwrap_err().contains("cannot be opened"));
+}
+
+fn redis(run: &Run) -> Redis {
+    Redis::connect(&run.server.address().to_string())
+}
+
+/// Writes hashes of 24 KB, of which every other one has a field that expires, and changes each once.
+fn fill_hashes(run: &Run, count: usize) {
+    let mut client = redis(run);
+    for key in 0..count {
+        let (value, expiry) = (&value(key, 0)[..12_000], if key % 2 == 0 { "KEEPTTL" } else { "EX 9999" });
+        let answer =
+            client.ask(&format!("HSET h{key} a {value}; HSETEX h{key} {expiry} FIELDS 1 b {value}; HINCRBY h{key} n 7"));
+        assert_eq!(answer, "1; 1; 7");
+    }
+}
+
+fn has_hashes(run: &Run, count: usize) {
+    let mut client = redis(run);
+    for key in 0..count {
+        let value = &value(key, 0)[..12_000];
+        assert!(client.ask(&format!("HMGET h{key} a b n")) == format!("{value} {value} 7"), "h{key}");
+    }
+}
+
+/// Symptom: beside RENAMEs, a backup had 190 of 4,000 keys under neither name, and 183 under both. Cause: it was a snapshot.
+#[test]
+#[ignore = "slow"]
+fn a_backup_with_flash_is_of_one_instant() {
+    // The renames of one backup fit into the free regions.
+    let (site, copy, options) = (Site::new(), Site::new(), "-m 16 --database 0=keep --flash 256m --durability everysec");
+    let (run, is_done, renamed_count) = (site.start(options), AtomicBool::new(false), AtomicUsize::new(0));
+    fill_hashes(&run, 300);
+    fill(&run, 0);
+    let mut client = redis(&run);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let moves =
+                [("key", "moved"), ("moved", "key")].repeat(3).into_iter().flat_map(|names| KEYS.map(move |key| (names, key)));
+            for ((old, new), key) in moves.take_while(|_| !is_done.load(SeqCst)) {
+                assert_eq!(client.ask(&format!("RENAME {old}{key} {new}{key}")), "OK");
+                renamed_count.fetch_add(1, SeqCst);
+            }
+        });
+        until(|| renamed_count.load(SeqCst) > 100);
+        let outcome = tool("backup", &copy, Some(&site));
+        is_done.store(true, SeqCst);
+        outcome.unwrap();
+    });
+    assert_eq!(site.paths("", "snapshot").len(), 0);
+    drop(run);
+    tool("check", &copy, None).unwrap();
+    let restored = copy.start("-m 128 --cores 3 --database 0=keep --durability everysec");
+    has_hashes(&restored, 300);
+    let mut client = redis(&restored);
+    let mut is_moved = |key| match client.ask(&format!("MGET key{key} moved{key}")).replace(&value(key, 0), "value").as_str() {
+        "value nil" => false,
+        "nil value" => true,
+        found => panic!("key{key}: {found:.80}"),
+    };
+    let moved: Vec<bool> = KEYS.map(&mut is_moved).collect();
+    assert!(moved.windows(2).filter(|pair| pair[0] != pair[1]).count() <= 1, "the renames came in the order of the keys");
+}
+
+/// The stubs of such keys stay in the log, although their regions are reused.
+#[test]
+#[ignore = "slow"]
+fn flushed_keys_and_deleted_records_are_no_damage_for_a_backup_or_a_check() {
+    let (site, copy, options) = (Site::new(), Site::new(), format!("{STORE} --durability everysec --disk_size 2g"));
+    let mut run = site.start(&options);
+    fill_hashes(&run, 300);
+    run.ok("FLUSHALL");
+    let mut client = redis(&run);
+    KEYS.for_each(|key| assert_eq!(client.call(&["SET", &format!("{{record}}{key}"), &value(key, 0)]), "OK"));
+    assert_eq!(client.ask("RECORD DEL record"), "OK");
+    (0..6).for_each(|round| fill(&run, round));
+    tool("backup", &copy, Some(&site)).unwrap();
+    drop(client);
+    assert_eq!(run.stop(), Some(0));
+    tool("check", &site, None).unwrap();
+    let mut restored = copy.start(&options);
+    has(&restored, 5);
+    assert_eq!(restored.say("DBSIZE"), format!(":{}", KEYS.end));
+}
+
+/// Symptom: a store refused such a start, and a cache dropped items, while the file was nearly empty.
+#[test]
+#[ignore = "slow"]
+fn a_start_with_less_memory_spills_the_excess() {
+    for (kind, cores) in [("--database 0=keep", 2), ("", 3)] {
+        let (site, options) = (Site::new(), format!("{kind} --flash 192m --durability always"));
+        let run = site.start(&format!("{options} -m 48"));
+        fill_hashes(&run, 1200);
+        fill(&run, 0);
+        drop(run);
+        // The second start finds a log that the first has just begun to clean.
+        drop(site.start(&format!("{options} -m 16 --cores {cores}")));
+        let run = site.start(&format!("{options} -m 16 --cores {cores}"));
+        has(&run, 0);
+        fill(&run, 1);
+        until(|| run.stat("log_state") == "ok");
+        drop(run);
+        let run = site.start(&format!("{options} -m 16 --cores {cores}"));
+        has(&run, 1);
+        has_hashes(&run, 1200);
+    }
+}
+
+/// Symptom: the node noticed nothing, and its stop lost the values with the exit code 0.
+#[test]
+#[ignore = "slow"]
+fn a_file_that_is_deleted_under_a_store_is_reported_backed_up_and_written_again() {
+    let (site, copy) = (Site::new(), Site::new());
+    let run = site.start(LOGGED);
+    fill(&run, 0);
+    assert_eq!(run.server.connect().stat("flash", "file_deleted"), "0");
+    fs::remove_file(site.data.join("flash")).unwrap();
+    assert_eq!(run.server.connect().stat("flash", "file_deleted"), "1");
+    let sentence = tool("backup", &copy, Some(&site)).unwrap_err();
+    assert!(sentence.contains("can be restored, but is not of one instant, because") && sentence.contains("cannot be opened"));
+    assert_eq!(run.stop(), Some(0));
+    has(&site.start(LOGGED), 0);
+    has(&copy.start(LOGGED), 0);
+}
+
+/// Symptom: two bad bytes in the head locked out a whole file.
+#[test]
+#[ignore = "slow"]
+fn a_damaged_head_is_written_again() {
+    let site = Site::new();
+    fill(&site.start(LOGGED), 0);
+    let file = File::options().write(true).open(site.data.join("flash")).unwrap();
+    for (offset, bytes) in [(0, &b"XX"[..]), (14, b"XX"), (20, b"XXXX"), (0, &[0; 4096])] {
+        file.write_all_at(bytes, offset).and_then(|()| file.sync_data()).unwrap();
+        assert!(tool("check", &site, None).is_err());
+        let run = site.start(LOGGED);
+        has(&run, 0);
+        assert_eq!(run.stop(), Some(0));
+        tool("check", &site, None).unwrap();
+    }
+    file.write_all_at(&[b'X'; 38], 0).and_then(|()| file.sync_data()).unwrap();
+    site.is_refused(LOGGED, "not a flash file");
+}
+
+#[test]
+fn a_store_does_without_a_file_that_had_no_value_at_its_stop() {
+    let (site, without) = (Site::new(), "--database 0=keep --durability always");
+    let mut run = site.start(LOGGED);
+    run.fill("a");
+    drop(run);
+    site.is_refused(without, "is not given");
+    assert_eq!(site.start(LOGGED).stop(), Some(0));
+    drop(site.start(LOGGED));
+    site.is_refused(without, "is not given");
+    assert_eq!(site.start(LOGGED).stop(), Some(0));
+    site.start(without).has("a");
+}
+
+#[test]
+fn a_file_of_zeros_is_taken_as_empty() {
+    let site = Site::new();
+    let (path, cache) = (site.root.join("file"), format!("--flash {}:48m", site.root.join("file").display()));
+    let file = File::create(&path).unwrap();
+    file.set_len(48 << 20).and_then(|()| file.write_all_at(b"a file system", 64 << 10)).unwrap();
+    site.is_refused(&cache, "not a flash file");
+    file.write_all_at(&[0; 16], 64 << 10).unwrap();
+    assert_eq!(site.start(&cache).say("PING"), "+PONG");
 }
 
 /// Symptom: after two bad bytes, SAVE and backups failed without naming a key, and a stop saved nothing.

@@ -153,3 +153,34 @@ fn an_export_and_its_import_carry_more_than_the_memory() {
     }
     assert_eq!(target.whole_count(), KEYS.end);
 }
+
+/// Symptom: a store of such values refused writes at 64 % of `kept_limit_bytes`, long before the alert.
+#[test]
+#[ignore = "slow"]
+fn a_store_of_long_values_nears_its_stated_limit_before_it_refuses_a_write() {
+    let node = FlashNode::start("-m 32 --database 0=keep --max_item_size 2m");
+    let (mut client, value) = (connect(&node.server), "x".repeat(1_100_000));
+    let stored_count = (0..).take_while(|key| client.call(&["SET", &format!("k{key}"), &value]) == "OK").count();
+    let (kept_bytes, limit_bytes) = (node.count("kept_bytes"), node.count("kept_limit_bytes"));
+    assert!(
+        kept_bytes * 10 >= limit_bytes * 9 && kept_bytes < 2 * limit_bytes,
+        "{stored_count}: {kept_bytes} of {limit_bytes}"
+    );
+}
+
+/// Symptom: one MGET of 200 MB took 385 MB on a node of 64 MB. Cause: it was read atomically, because its stubs counted as short values.
+#[test]
+#[ignore = "slow"]
+fn an_mget_of_long_cold_values_reads_only_as_far_as_its_client() {
+    for cores in [1, 3] {
+        let node = FlashNode::start(&format!("-m 32 --database 0=keep --cores {cores}"));
+        let (mut client, value) = (connect(&node.server), "x".repeat(500_000));
+        (0..110).for_each(|key| assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), "OK"));
+        let (before, keys) = (node.count("hits"), pipeline(0..50, |key| format!("k{key}")).replace(';', ""));
+        client.send(&format!("MGET {keys} {keys} {keys} {keys}"));
+        until(|| node.count("hits") > before && node.count("pending_io") == 0);
+        // The socket's buffers take some MB.
+        (0..50).for_each(|_| assert!(node.count("hits") - before < 60));
+        assert!(client.answer() == [value.as_str(); 200].join(" "));
+    }
+}

@@ -142,3 +142,22 @@ fn an_unreadable_kept_value_is_an_error_and_never_an_absent_key() {
         assert!(client.ask("WATCH k0; MULTI; SET k6 new; DEL k7; EXEC; GET k6").ends_with("OK 1; new"));
     }
 }
+
+/// Symptom: 1,500 EXPIREs in a transaction took 194 MB on a node of 32 MB. Cause: the transaction thread copied each value.
+#[test]
+fn a_transaction_changes_expiries_without_reading_the_values() {
+    let file = FlashFile::new();
+    let node = file.start_cold(&["--cores", "4", "--database", "0=keep"]);
+    let mut client = connect(&node);
+    client.ask(&pipeline(0..40, |n| format!("SET k{n} value{n} EXAT 4000000000")));
+    client.ask(&pipeline(0..40, |n| format!("EXISTS k{n}")));
+    let reads = || node.connect().stat("flash", "reads");
+    let (before, expires) = (reads(), pipeline(4..40, |n| format!("PEXPIREAT k{n} {}", 4_000_000_001_000 + n)));
+    let others = "PERSIST k0; EXPIRE k1 -1; PERSIST k2; SET k2 new KEEPTTL; SET k3 new; EXPIREAT k3 4000000003";
+    let answer = client.ask(&format!("WATCH nothing; MULTI; {expires}; {others}; EXEC"));
+    assert!(answer.ends_with(&format!("; {}1 1 1 OK OK 1", "1 ".repeat(36))), "{answer}");
+    assert_eq!(reads(), before);
+    let show = |n| format!("GET k{n}; PEXPIRETIME k{n}");
+    assert_eq!(client.ask(&pipeline(0..4, show)), "value0; -1; nil; -2; new; -1; new; 4000000003000");
+    assert_eq!(client.ask(&pipeline(4..40, show)), pipeline(4..40, |n| format!("value{n}; {}", 4_000_000_001_000 + n)));
+}

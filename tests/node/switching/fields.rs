@@ -12,6 +12,7 @@ use support::wait::until;
 
 use crate::disk::folder::Site;
 use crate::disk::warm;
+use crate::flash::FlashFile;
 
 fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
@@ -24,6 +25,20 @@ fn random_commands_are_answered_as_by_redis() {
         let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
         let server = Node::start(&["--cores", cores]);
         fields::compare(&mut connect(&server), &mut redis.connect(), "", seed, 3000);
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn hashes_on_flash_answer_as_redis_and_let_fields_expire() {
+    for (seed, cores) in [(4, "1"), (5, "4")] {
+        let file = FlashFile::new();
+        let server = file.start_cold(&["--cores", cores]);
+        let mut client = connect(&server);
+        fields::fill(&mut client, 100);
+        fields::expect_rest(&mut client);
+        let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
+        fields::compare(&mut client, &mut redis.connect(), "", seed, 1000);
     }
 }
 

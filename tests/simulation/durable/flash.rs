@@ -213,6 +213,7 @@ fn churn(shard: &mut Shard, random: &mut Random, warm: u64, now: Timestamp) {
     let record = key % RECORDS_COUNT;
     let line = match random.below(18) {
         12 | 13 => long_collection(record, &random.below(999).to_string()),
+        14 if record.is_multiple_of(8) => format!("HEXPIRE c{record} {} FIELDS 1 b", 100_000 + random.below(9)),
         14 | 15 => small_change(record, random.below(9)),
         16 | 17 => read_of(warm % RECORDS_COUNT),
         0 => format!("EXPIRE f{key} 1000"),
@@ -321,6 +322,43 @@ fn each_planted_mistake_with_stubs_breaks_the_prefix() {
     for (mistake, noted) in [(JournalMistake::StubBeforeSync, 1), (JournalMistake::RegionReusedEarly, 5)] {
         println!("{mistake:?}");
         seeds::first_that_breaks("prefix", noted, |seed| run(seed, Some(mistake)).is_err_and(|(law, _)| law == "prefix"));
+    }
+}
+
+/// A purge keeps the hash's version, so the log must not go on naming the value that it has outdated.
+#[test]
+fn cold_hashes_lose_their_expired_fields_unasked_and_keep_the_others_over_restarts() {
+    for restarts_first in [false, true] {
+        let mut tiered = Tiered::new(setups()[1], Device::new(64));
+        let (count, long, end_ms) = (300, "x".repeat(8000), tiered.node.now.unix_ms + 900_000);
+        for number in 0..count {
+            tiered.ask(&format!("HSET h{number} stays {number:02000}"));
+            tiered.ask(&format!("HSETEX h{number} PX 20000 FIELDS 1 goes {long}"));
+            tiered.ask(&format!("PEXPIREAT h{number} {end_ms}"));
+            tiered.turn(u64::MAX, u64::MAX);
+        }
+        tiered.fill(600);
+        tiered.node.sync();
+        if restarts_first {
+            tiered.restart();
+        }
+        let statistics = |tiered: &Tiered| flash::statistics(&tiered.node.shard.engine);
+        let before = statistics(&tiered);
+        assert!(before.live_bytes > count * 10_000, "{before:?}");
+        (0..count).for_each(|number| assert_eq!(tiered.ask(&format!("PEXPIRETIME h{number}")), format!(":{end_ms}")));
+        assert_eq!(statistics(&tiered).reads_count, before.reads_count);
+        tiered.promote("HLEN h0");
+        tiered.node.now = tiered.node.now.plus_ms(20_000);
+        (0..3000).for_each(|_| tiered.turn(u64::MAX, u64::MAX));
+        // These writes spill the hashes again, and reuse their former regions.
+        (0..8).for_each(|_| tiered.fill(600));
+        assert!(statistics(&tiered).live_bytes < count * 2100 + 600 * 4096, "{:?}", statistics(&tiered));
+        tiered.node.shard.engine.verify();
+        tiered.restart();
+        for number in 0..count {
+            assert_eq!(tiered.ask(&format!("HSTRLEN h{number} stays")), ":2000", "h{number}");
+            assert_eq!(tiered.ask(&format!("HLEN h{number}")), ":1", "h{number}");
+        }
     }
 }
 

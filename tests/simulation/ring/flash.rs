@@ -88,6 +88,29 @@ fn a_value_that_cannot_be_read_comes_from_its_replica() {
     assert!(flash::statistics(&story.world.nodes[0].cores[0].engine).read_errors_count > 0);
 }
 
+/// Symptom: the replicas that no client reads stayed damaged, until the sound ones were lost too.
+#[test]
+fn one_damaged_value_makes_a_node_find_and_repair_all_others() {
+    let files = [FlashFile::slow(1), FlashFile::slow(1)];
+    let mut story = kept_ring(2, None, files.clone());
+    let keys: Vec<String> = (0..1000).map(|number| format!("k{number}")).collect();
+    keys.iter().for_each(|key| set(&mut story, key));
+    story.pause(1000);
+    (0..150).for_each(|block| files[0].disk.rot((block * 5) << 32));
+    let errors_count = |story: &Story| flash::statistics(&story.world.nodes[0].cores[0].engine).checksum_errors_count;
+    for key in &keys {
+        if errors_count(&story) == 0 {
+            assert_eq!(lost_count(&mut story, std::slice::from_ref(key)), 0);
+        }
+    }
+    story.pause(5000);
+    let found_count = errors_count(&story);
+    assert!(found_count > 100, "{found_count}");
+    story.world.crash(1);
+    story.pause(10_000);
+    assert_eq!((lost_count(&mut story, &keys), errors_count(&story)), (0, found_count));
+}
+
 /// The second owner's disk takes the values more slowly than they come.
 #[test]
 fn a_replica_waits_for_a_write_buffer() {

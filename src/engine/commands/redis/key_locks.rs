@@ -14,7 +14,7 @@ use super::{Here, Look};
 use crate::call::batch::{self, reach};
 use crate::call::databases::records;
 use crate::call::scripts::Reach;
-use crate::call::{Content, Fault, Keys as _, New, Put, Stored, images};
+use crate::call::{Content, Deadline, Fault, Keys as _, New, Put, Stored, images};
 use crate::command::{Call, Command, Value, Verb};
 use crate::engine::Engine;
 use crate::engine::flash::Fetch;
@@ -182,6 +182,24 @@ impl Engine {
         }
     }
 
+    /// Whether a key may be lent without its value to commands that change its expiry. An item that ends during the loan could
+    /// not get its new expiry afterwards.
+    pub(crate) fn may_lend_expiry(&self, name: &[u8], database: u8) -> bool {
+        self.stays_cold_for(name, database, LOAN_MS_MAX)
+    }
+
+    /// Works like `take_back` for a key that was lent without its value, and has only got a new expiry.
+    pub(crate) fn take_back_expiry(
+        &mut self,
+        name: &[u8],
+        database: u8,
+        deadline: Deadline,
+        now: Timestamp,
+    ) -> Result<(), Fault> {
+        self.take_back(name, database, images::Image::default(), now)?;
+        self.overdraw(|engine| Here::new(engine, database, now).expire(name, deadline)).map(drop)
+    }
+
     fn take_value(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
         let mut here = Here::new(self, database, now);
         let Stored { kind, value, deadline, client_flags, version } = here.show(name, Look::Loan)?;
@@ -327,5 +345,7 @@ fn has_wide_call(command: &Command<'_>, mut is_meant: impl FnMut((Call, &[u8])) 
 const HOLD_MS_MAX: u64 = crate::limits::STARVED_MS_MAX / 2;
 /// Time for which later pushes and their blocked clients may overtake a command, in milliseconds.
 const OVERTAKEN_MS_MAX: u64 = 10;
+/// A transaction gives its keys back within this time, in milliseconds: twelve times its timeout for a slow disk.
+const LOAN_MS_MAX: u64 = 12 * crate::limits::STARVED_MS_MAX;
 /// Capacity that an empty lock table keeps.
 const CLAIMS_KEPT_MAX: usize = 256;

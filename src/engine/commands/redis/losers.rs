@@ -4,15 +4,18 @@
 //! who writes them (`cluster::conflicts`).
 
 use super::Here;
+use crate::call::Fault;
+use crate::command::Value;
+use crate::engine::flash::UNREADABLE;
 use crate::engine::{Cursor, Engine, Entry};
 use crate::key::{Key, KeyBuffer, losers};
 use crate::time::Timestamp;
 
-pub(super) fn read(here: &mut Here<'_>, name: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn read(here: &mut Here<'_>, name: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
     let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
-    let key = Key::in_database(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
+    let key = here.key(name, &mut stored).and_then(|subject| Key::in_database(subject.bytes, losers::PLACE, &mut buffer));
     here.shown = None;
-    here.engine.header_of(&key, here.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec())
+    key.map_or(Ok(None), |key| here.engine.read_losers(&key, here.now))
 }
 
 pub(super) fn delete(here: &mut Here<'_>, name: &[u8]) -> Option<()> {
@@ -33,6 +36,17 @@ pub(super) fn version_of_delete(here: &mut Here<'_>, name: &[u8]) -> Option<u64>
 }
 
 impl Engine {
+    /// The value of an item that holds losers. The core waits for one on flash.
+    ///
+    /// # Errors
+    /// It cannot be read from flash.
+    pub(crate) fn read_losers(&mut self, key: &Key<'_>, now: Timestamp) -> Result<Option<Vec<u8>>, Fault> {
+        match self.copy_of(key, now).filter(|item| !item.tombstone).map(|item| item.value) {
+            Some(Value::Dropped { .. }) => Err(Fault::Line(UNREADABLE)),
+            value => Ok(value.map(|value| value.to_vec())),
+        }
+    }
+
     /// Visits the items that hold losers, as `walk` visits all others.
     pub(crate) fn walk_losers(
         &mut self,
@@ -52,7 +66,12 @@ impl Engine {
         self.counts.keys_in(losers::PLACE)
     }
 
-    /// The bytes of losers up to which this core keeps further ones. Any single item fits.
+    /// The bytes by which a flash tier raises `losers_bytes_max`, for the stored losers and again for the waiting ones.
+    pub(crate) fn flash_losers_bytes_max(&self) -> usize {
+        self.kept_flash_share_bytes() / FLASH_PART
+    }
+
+    /// The bytes of losers up to which this core keeps further ones in one place in memory. Any single item fits.
     pub(crate) fn losers_bytes_max(&self) -> usize {
         (self.limit_share_bytes() / LOSERS_PART).max(self.options.item_bytes_max as usize)
     }
@@ -60,3 +79,5 @@ impl Engine {
 
 /// Losers take at most 1 / `LOSERS_PART` of a core's share of the memory.
 const LOSERS_PART: usize = 16;
+/// Losers also take up to 1 / `FLASH_PART` of its share of the room on flash.
+const FLASH_PART: usize = 4;

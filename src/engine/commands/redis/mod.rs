@@ -19,9 +19,9 @@ use super::memcached::{Found, Refusal, TRIES_MAX};
 use crate::arena::deferred;
 use crate::call::batch::Runner;
 use crate::call::databases::records::{self, Record};
-use crate::call::field_expiry::FIELD_EXPIRY_NOT_SHARED;
+use crate::call::field_expiry::{Deadlines, FIELD_EXPIRY_NOT_SHARED};
 use crate::call::scripts::{Host, is_script};
-use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored};
+use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Registry, Splice, Stored};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::engine::Engine;
 use crate::engine::flash::{self, Fetch};
@@ -351,12 +351,15 @@ impl Here<'_> {
             self.note_use(found);
         }
         let has_cache_life = self.engine.has_cache_life(found.location);
-        let Engine { log, flash, joined, .. } = &mut *self.engine;
+        let Engine { log, flash, joined, registry, .. } = &mut *self.engine;
         let (record, value) = if is_extended {
             let record = log.record_of(found.location, record_bytes);
             // A long string lies in pieces, and would be copied for nothing.
             let is_ignored = look == Look::Glance && record.typing().kind == Kind::STRING;
-            (record, content(if is_ignored { Value::EMPTY } else { flash::value_of(flash.as_deref(), log, record) }, joined))
+            match if is_ignored { Value::EMPTY } else { flash::value_of(flash.as_deref(), log, record) } {
+                Value::Dropped { .. } => (record, unread_content(registry, record, joined)),
+                value => (record, content(value, joined)),
+            }
         } else {
             let bytes = log.front(found.location, record_bytes);
             (item::Record::new(bytes), Content::Packed(&bytes[value_offset..][..value_bytes]))
@@ -440,7 +443,6 @@ fn content<'v>(value: Value<'v>, joined: &'v mut Vec<u8>) -> Content<'v> {
     match value {
         Value::Bytes(bytes) => Content::Packed(bytes),
         Value::Large(large) => Content::Large(large),
-        Value::Dropped { .. } => Content::Packed(b""),
         value => {
             joined.clear();
             joined.reserve_exact(value.len());
@@ -448,6 +450,16 @@ fn content<'v>(value: Value<'v>, joined: &'v mut Vec<u8>) -> Content<'v> {
             Content::Packed(joined)
         }
     }
+}
+
+/// The content of a value on flash that was not read: nothing, but for the key's deadline in a hash whose fields expire.
+#[cold]
+fn unread_content<'v>(registry: &Registry, record: item::Record<'_>, joined: &'v mut Vec<u8>) -> Content<'v> {
+    joined.clear();
+    if let Some((deadlines, expiry)) = record.stub().and_then(|stub| stub.deadlines).zip(registry.field_expiry()) {
+        (expiry.pack_empty)(Deadlines::from(deadlines).key, joined);
+    }
+    Content::Packed(joined)
 }
 
 /// The error for an invalid key name.
@@ -585,7 +597,7 @@ impl Keys for Here<'_> {
     }
 
     fn losers(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        Ok(losers::read(self, name))
+        losers::read(self, name)
     }
 
     fn remove_losers(&mut self, name: &[u8]) {

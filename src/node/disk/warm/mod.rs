@@ -90,7 +90,7 @@ impl MemoryFile {
                     this.file.unseal().map_err(unwritable)?;
                     this.free_while_reading(&old, &mut sources);
                 }
-                loading::load(keeper, stage, &old, move |core| {
+                loading::load(keeper, stage, &old, None, move |core| {
                     sources[usize::from(core)].open().map_err(|error| error.to_string())
                 })?;
             }

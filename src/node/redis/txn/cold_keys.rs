@@ -16,7 +16,7 @@ use crate::call::batch::{self, Batch};
 use crate::call::images::{Saved, Value};
 use crate::call::words::with_words;
 use crate::engine::Engine;
-use crate::engine::flash::{self, Fetch};
+use crate::engine::flash::{self, CopyNeed, Fetch};
 use crate::key::KeyName;
 use crate::limits::STARVED_MS_MAX;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl, OwnedTogether};
@@ -35,19 +35,23 @@ pub(super) struct Postponed {
 pub(super) struct Loan {
     pub value: Option<Value>,
     pub saved: Option<Saved>,
+    /// The value has stayed on flash, and commands may change its expiry.
+    pub is_valueless: bool,
     /// The error of a command that needs the value, if that has not been lent.
     pub failure: Option<&'static str>,
 }
 
 impl Loan {
-    /// Asks for the value of a locked key. Without `needs_value`, a cold value is lent empty.
-    pub fn poll(engine: &mut Engine, key: &KeyName, needs_value: bool, now: Timestamp) -> Self {
+    /// Asks for the value of a locked key. A cold value that is not needed is lent empty.
+    pub fn poll(engine: &mut Engine, key: &KeyName, need: CopyNeed, now: Timestamp) -> Self {
+        let is_valueless = need == CopyNeed::Expiry && engine.may_lend_expiry(&key.name, key.database);
+        let needs_value = need != CopyNeed::Header && !is_valueless;
         let (value, failure) = match engine.poll_loan(&key.name, key.database, needs_value, now) {
             Ok(value) => (value, None),
             Err(Fetch::Waiting) => (None, Some(flash::SLOW)),
             Err(_) => (None, Some(flash::UNREADABLE)),
         };
-        Self { value, failure, saved: engine.saved_as(&key.name, key.database) }
+        Self { value, failure, is_valueless, saved: engine.saved_as(&key.name, key.database) }
     }
 }
 
@@ -57,7 +61,8 @@ pub(super) fn admit(transactions: &mut Transactions, request: ControlRequest) {
     let keys = match together {
         _ if transactions.cores.shared.services.flash.get().is_none() => Vec::new(),
         OwnedTogether::Call { batch, may_wait: false } | OwnedTogether::Exec { batch, .. } => {
-            needed_in_copies(transactions, batch).into_iter().flatten().collect()
+            let needs = needed_in_copies(transactions, batch).into_iter().flatten();
+            needs.filter(|(_, need)| *need == CopyNeed::Value).map(|(key, _)| key).collect()
         }
         OwnedTogether::Carry(carry) => vec![carry.from.clone()],
         // These end the watches of a client that has gone, or change the meaning of a request, so the earlier ones go first.
@@ -129,7 +134,7 @@ pub(super) fn complete(
         std::thread::sleep(PAUSE);
         let subjects = waiting.iter().map(|((key, core), _)| (**core, (*key).clone()));
         let polled = engines::ask(transactions, subjects, move |engine, key, now| {
-            Some(Loan::poll(engine, &key, true, moment.unwrap_or(now)))
+            Some(Loan::poll(engine, &key, CopyNeed::Value, moment.unwrap_or(now)))
         });
         for ((_, loan), polled) in waiting.iter_mut().zip(polled) {
             **loan = polled.unwrap_or(Loan { failure: Some(flash::UNREADABLE), ..Loan::default() });
@@ -137,19 +142,20 @@ pub(super) fn complete(
     }
 }
 
-/// The keys whose bytes the commands of a batch need. `None` on a node without flash, which lends all values.
-pub(super) fn needed_in_copies(transactions: &Transactions, batch: &Batch) -> Option<BTreeSet<KeyName>> {
+/// The needs of a batch's commands, by key. `None` on a node without flash, which lends all values.
+pub(super) fn needed_in_copies(transactions: &Transactions, batch: &Batch) -> Option<BTreeMap<KeyName, CopyNeed>> {
     transactions.cores.shared.services.flash.get()?;
-    let (registry, mut keys) = (transactions.registry, BTreeSet::new());
+    let (registry, mut needs) = (transactions.registry, BTreeMap::new());
     for (call, words) in batch::calls(&batch.bytes) {
-        let needs_copies = |spec| with_words(words, call.is_line, |words| flash::needs_copies(spec, words));
-        if registry.spec(call.number).is_some_and(needs_copies) {
+        let need = registry.spec(call.number).map(|spec| with_words(words, call.is_line, |words| CopyNeed::of(spec, words)));
+        if let Some(need) = need.filter(|need| *need != CopyNeed::Header) {
             _ = batch::each_key(registry, call, words, |database, name| {
-                _ = keys.insert(KeyName { database, name: name.into() })
+                let most = needs.entry(KeyName { database, name: name.into() }).or_insert(need);
+                *most = need.max(*most);
             });
         }
     }
-    Some(keys)
+    Some(needs)
 }
 
 /// The time between two questions for a value: about that of a read.

@@ -21,11 +21,12 @@ use super::cross_database::Queued;
 use super::tracking::TrackedReads;
 use super::{Precedence, Ran, Transactions, blocking, engines, out_of_memory, version_in};
 use crate::call::batch::{self, Batch};
-use crate::call::images::{Bounds, Growth, Images};
+use crate::call::images::{Bounds, Growth, Image, Images, Saved};
 use crate::call::scripts::BUSY;
 use crate::call::words::with_words;
 use crate::call::{Fault, Protocol, Registry, flag};
 use crate::engine::DISK_SLOW;
+use crate::engine::flash::CopyNeed;
 use crate::key::KeyName;
 use crate::node::disk::Fsync;
 use crate::resp::errors::STORED_IN_PART_REPLY;
@@ -54,8 +55,8 @@ pub(super) struct Demand {
     pub has_script: bool,
     /// The start time of a script that borrows keys while it runs. Keys that have expired since then are still lent.
     pub moment: Option<Timestamp>,
-    /// The keys whose values the commands look at. `None` for all keys.
-    pub needed: Option<BTreeSet<KeyName>>,
+    /// The keys of which the commands need more than the header. `None` for the values of all keys.
+    pub needed: Option<BTreeMap<KeyName, CopyNeed>>,
 }
 
 impl Demand {
@@ -278,9 +279,10 @@ pub(super) fn lend(
     let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
     let subjects = keys.iter().map(|(key, core)| {
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
-        (*core, (key.clone(), grows, needed.as_ref().is_none_or(|needed| needed.contains(key))))
+        let need = needed.as_ref().map_or(CopyNeed::Value, |needed| needed.get(key).copied().unwrap_or(CopyNeed::Header));
+        (*core, (key.clone(), grows, need))
     });
-    let lent = engines::ask(transactions, subjects, move |engine, (key, grows, is_needed), now| {
+    let lent = engines::ask(transactions, subjects, move |engine, (key, grows, need), now| {
         let bounds = match precedence {
             Precedence::Newcomer | Precedence::Waiter { .. } | Precedence::Reader if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
@@ -293,14 +295,14 @@ pub(super) fn lend(
             }
         };
         engine.lock_for_loan(&key.name, key.database, moment.unwrap_or(now));
-        (Loan::poll(engine, &key, is_needed, moment.unwrap_or(now)), (bounds, engine.follows_changes()))
+        (Loan::poll(engine, &key, need, moment.unwrap_or(now)), (bounds, engine.follows_changes()))
     });
     let (mut loans, facts): (Vec<_>, Vec<_>) = lent.into_iter().unzip();
     if loans.iter().any(|loan| loan.failure.is_some()) {
         cold_keys::complete(transactions, keys, &mut loans, moment);
     }
     let (mut images, mut room, mut unread) = (HashMap::<u8, Images>::new(), Ok(()), BTreeMap::new());
-    for ((key, Loan { value, saved, failure }), (bounds, follows_changes)) in keys.keys().zip(loans).zip(facts) {
+    for ((key, Loan { value, saved, is_valueless, failure }), (bounds, follows_changes)) in keys.keys().zip(loans).zip(facts) {
         if let Some(line) = failure {
             unread.insert(key.clone(), line);
             continue;
@@ -308,6 +310,9 @@ pub(super) fn lend(
         let images = images.entry(key.database).or_default();
         images.tells_changes |= follows_changes;
         images.bring(&key.name, value);
+        if is_valueless {
+            images.note_valueless(&key.name);
+        }
         images.saved.extend(saved.map(|saved| (key.name.clone(), saved)));
         // A delete cannot be rejected later.
         if let Some(line) = saved.and_then(|saved| saved.refusal).filter(|_| writes) {
@@ -360,6 +365,23 @@ fn await_sync(transactions: &Transactions, core: usize) {
     _ = synced.recv_timeout(DISK_PATIENCE);
 }
 
+/// A key on the way back to its core.
+#[derive(Default)]
+struct Returned {
+    image: Image,
+    changes: Option<Vec<u8>>,
+    saved: Option<Saved>,
+    /// See `Loan::is_valueless`.
+    is_valueless: bool,
+}
+
+impl Returned {
+    fn take(images: &mut Images, name: &[u8]) -> Self {
+        let (is_valueless, changes) = (images.is_valueless(name), images.take_changes(name));
+        Self { image: images.take_out(name).unwrap_or_default(), changes, saved: images.saved.remove(name), is_valueless }
+    }
+}
+
 fn return_keys(
     transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
@@ -369,18 +391,23 @@ fn return_keys(
     let reader = transactions.asking.map(|client| client.reader()).unwrap_or_default();
     let writer = transactions.writer();
     let changes = keys.iter().map(|(key, core)| {
-        let changes = images.get_mut(&key.database).and_then(|images| images.take_changes(&key.name));
-        let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
-        let saved = images.get_mut(&key.database).and_then(|images| images.saved.remove(&key.name));
-        (*core, (key.clone(), (image, changes, saved), notes.awaited.contains(key), notes.tracked.get(key)))
+        let returned = images.get_mut(&key.database).map(|images| Returned::take(images, &key.name)).unwrap_or_default();
+        (*core, (key.clone(), returned, notes.awaited.contains(key), notes.tracked.get(key)))
     });
-    let taken = engines::ask(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, tracked), now| {
+    let taken = engines::ask(transactions, changes, move |engine, (key, returned, is_awaited, tracked), now| {
+        let Returned { image, changes, saved, is_valueless } = returned;
         let has_value = image.value.is_some();
         if tracked.is_read_before {
             engine.note_read(&key.name, key.database, reader);
         }
         engine.set_writer(writer);
-        let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
+        let is_taken = match &image.value {
+            Some(value) if is_valueless && image.is_changed => {
+                engine.take_back_expiry(&key.name, key.database, value.deadline, now)
+            }
+            _ => engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now),
+        }
+        .is_ok();
         engine.set_writer(-1);
         if is_awaited {
             engine.start_awaiting(key.hash());

@@ -147,7 +147,7 @@ pub(super) fn may_be_read_whole(count: usize, context: &Context) -> bool {
 }
 
 /// Ends the atomic part of a staged `MGET` at the key with which its values exceed `ANSWERS_BYTES_MAX`. The values are looked up
-/// only if as many items of this core's mean size would.
+/// only if as many items of this core's mean size would, or as many of the longest on flash.
 #[inline]
 fn charge_read(client: &mut ClientState, place: Place, key: &Key<'_>, head: &Head, context: &Context) {
     let (Head::Resp(head), Some(staging)) = (head, client.staging.as_deref_mut()) else { return };
@@ -155,7 +155,8 @@ fn charge_read(client: &mut ClientState, place: Place, key: &Key<'_>, head: &Hea
         return;
     }
     if let Some(count) = head.array_count() {
-        staging.read_bytes_left = (count * mean_copied_bytes(context) > ANSWERS_BYTES_MAX).then_some(ANSWERS_BYTES_MAX);
+        let usual_bytes = mean_copied_bytes(context).max(context.shard.engine.longest_cold_bytes());
+        staging.read_bytes_left = (count * usual_bytes > ANSWERS_BYTES_MAX).then_some(ANSWERS_BYTES_MAX);
     }
     if let Some(left) = staging.read_bytes_left {
         staging.read_bytes_left = left.checked_sub(copied_bytes(place, key, context));
@@ -166,12 +167,18 @@ fn charge_read(client: &mut ClientState, place: Place, key: &Key<'_>, head: &Hea
 /// Estimates the bytes that a get of this key copies.
 #[cold]
 fn copied_bytes(place: Place, key: &Key<'_>, context: &Context) -> usize {
-    let mut buffer = KeyBuffer::new();
-    let bytes = match place {
-        Place::Here => Some(context.shard.engine.stored_bytes(&key.stored(&mut buffer))),
-        Place::Core(core) => context.mesh.access.guess_value_bytes(core, &key.stored(&mut buffer)),
-    };
-    bytes.map_or_else(|| mean_copied_bytes(context), |bytes| bytes.min(limits::COPIED_VALUE_BYTES_MAX))
+    let (mut buffer, engine) = (KeyBuffer::new(), &context.shard.engine);
+    let key = key.stored(&mut buffer);
+    match place {
+        Place::Here => {
+            engine.cold_bytes_of(&key).unwrap_or_else(|| engine.stored_bytes(&key).min(limits::COPIED_VALUE_BYTES_MAX))
+        }
+        Place::Core(core) => context
+            .mesh
+            .access
+            .guess_copied_bytes(core, &key)
+            .unwrap_or_else(|| mean_copied_bytes(context).max(engine.longest_cold_bytes() / UNKNOWN_COLD_PART)),
+    }
 }
 
 fn mean_copied_bytes(context: &Context) -> usize {
@@ -433,6 +440,8 @@ fn handing_on(verb: &Verb, context: &Context) -> Option<Run> {
     }
 }
 
+/// A value whose length only its core knows counts as this part of the longest on flash, so such replies stay below 64 MiB.
+const UNKNOWN_COLD_PART: usize = 64;
 /// The limit on the expected reply length of an `MGET` that is submitted as one.
 pub(super) const ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// The staged keys of one `MGET` leave room for those of another below `limits::HELD_BYTES_SOFT`.

@@ -41,7 +41,7 @@ use crate::types::collection::{Entry, PACKED_BYTES_MAX, Packed, entry};
 pub(in crate::types) const TYPE: Type =
     Type { kind: Kind::EXPIRING_HASH, name: "hash", check, encoding, grow, begin: Some(|| Box::new(LargeHash::default())) };
 
-pub(in crate::types) const FIELD_EXPIRY: FieldExpiry = FieldExpiry { deadlines, purge_packed, purge_large };
+pub(in crate::types) const FIELD_EXPIRY: FieldExpiry = FieldExpiry { deadlines, pack_empty, purge_packed, purge_large };
 
 /// The latest deadline of a field, in milliseconds since 1970: that of Redis, in the year 4199. It is exact as a score.
 pub(in crate::types) const DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
@@ -137,9 +137,13 @@ fn deadlines(content: &Content<'_>) -> Deadlines {
     }
 }
 
+fn pack_empty(key: Deadline, packed: &mut Vec<u8>) {
+    packed.extend_from_slice(deadline_entry(key).parts()[0]);
+}
+
 fn purge_packed(packed: &[u8], now_ms: u64) -> Vec<u8> {
     let mut purged = Vec::with_capacity(packed.len());
-    purged.extend_from_slice(deadline_entry(read_deadline(packed)).parts()[0]);
+    pack_empty(read_deadline(packed), &mut purged);
     elements_of(packed).filter(|element| is_live(element, now_ms)).for_each(|element| purged.extend_from_slice(element));
     purged
 }
