@@ -603,7 +603,6 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.arena.note_kept(self.kept_bytes_noted, 0);
         self.arena.note_claim(self.claimed_bytes, 0);
-        self.arena.discharge(self.fields.charged_bytes());
         self.arena.note_dead_from(self.options.core, Seconds(u32::MAX));
     }
 }

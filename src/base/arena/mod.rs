@@ -16,7 +16,7 @@
 //! the limit. A heap would keep what it was once given, and its holes.
 //!
 //! Lives here: leasing, charging, the limit. In reading order: `pool` (units of one size), `body` (large values), `lines` (tables that
-//! grow in place), `reservation` (long requests), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
+//! grow in place), `charge` (the heap), `reservation` (long requests), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
 use std::ptr::NonNull;
@@ -29,6 +29,7 @@ use crate::time::Seconds;
 
 pub(crate) mod blocks;
 mod body;
+mod charge;
 pub mod deferred;
 mod lines;
 mod pool;
@@ -38,6 +39,7 @@ mod tail;
 
 pub(crate) use blocks::Blocks;
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
+pub(crate) use charge::Charge;
 pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};
 use pool::Pool;

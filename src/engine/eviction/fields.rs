@@ -11,8 +11,9 @@
 //! Lives here: the schedule and the purge. Not here: the bytes of such hashes, and the reasons (`types::hash::expiring`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use crate::arena::Arena;
+use crate::arena::{Arena, Charge};
 use crate::call::field_expiry::{Deadlines, FieldExpiry};
 use crate::call::{Content, Deadline, Keys as _, Kind, New};
 use crate::command::Value;
@@ -32,7 +33,7 @@ pub(in crate::engine) struct Schedule {
     by_time: BTreeSet<Due>,
     /// The time of each entry of `by_time`, by its hash.
     by_hash: BTreeMap<u64, u64>,
-    charged_bytes: usize,
+    charge: Charge,
     purged_at: Timestamp,
 }
 
@@ -46,7 +47,7 @@ struct Due {
 impl Schedule {
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
-        self.charged_bytes == 0
+        self.charge.bytes() == 0
     }
 
     /// The time at which the content of a hash changes next without a write. It may have passed.
@@ -54,15 +55,11 @@ impl Schedule {
         self.by_hash.get(&hash).copied()
     }
 
-    pub fn charged_bytes(&self) -> usize {
-        self.charged_bytes
-    }
-
     fn first_due(&self, now: Timestamp) -> Option<u64> {
         self.by_time.first().filter(|due| due.at_ms <= now.unix_ms).map(|due| due.hash)
     }
 
-    fn set(&mut self, hash: u64, due: Deadline, arena: &Arena) {
+    fn set(&mut self, hash: u64, due: Deadline, arena: &Arc<Arena>) {
         let old = match due {
             Some(at_ms) => self.by_hash.insert(hash, at_ms),
             None => self.by_hash.remove(&hash),
@@ -73,12 +70,7 @@ impl Schedule {
         old.into_iter().for_each(|at_ms| _ = self.by_time.remove(&Due { at_ms, hash }));
         self.by_time.extend(due.map(|at_ms| Due { at_ms, hash }));
         let bytes = (self.by_hash.len() * ENTRY_BYTES).next_multiple_of(CHARGE_STEP_BYTES);
-        let before = std::mem::replace(&mut self.charged_bytes, bytes);
-        if bytes > before {
-            arena.charge_used(bytes - before);
-        } else if bytes < before {
-            arena.discharge(before - bytes);
-        }
+        self.charge.resize(arena, bytes);
     }
 }
 

@@ -87,7 +87,7 @@ impl Engine {
 
     /// The memory that is charged for the buffers of all cores' tiers, whether they are in use or not.
     pub(in crate::engine) fn flash_buffers_bytes(&self) -> usize {
-        self.flash.as_ref().map_or(0, |flash| flash.charged_bytes * usize::from(self.options.cores))
+        self.flash.as_ref().map_or(0, |flash| flash.charge.bytes() * usize::from(self.options.cores))
     }
 
     /// Holds the region of a stub that recovery has read. False without a tier, or if the stub lies in none of its regions.

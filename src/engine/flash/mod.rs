@@ -37,7 +37,7 @@
 use std::sync::Arc;
 
 use super::Engine;
-use crate::arena::Arena;
+use crate::arena::{Arena, Charge};
 use crate::key::{Key, database_of};
 pub(crate) use crate::resp::errors::{FLASH_SLOW as SLOW, FLASH_UNREADABLE as UNREADABLE, FLASH_UNWRITABLE as UNWRITABLE};
 use crate::time::Timestamp;
@@ -116,8 +116,8 @@ pub(super) struct Flash {
     unwritten: Vec<durable::Unwritten>,
     /// The caller cannot be retried, so all I/O is done at once by `device`.
     is_blocking: bool,
-    /// The bytes of buffers that are charged to the arena.
-    charged_bytes: usize,
+    /// The memory of the buffers.
+    charge: Charge,
     /// The least that is charged, which kept items must leave free.
     budget_bytes: usize,
     arena: Arc<Arena>,
@@ -148,17 +148,12 @@ impl Flash {
             return;
         }
         let bytes = self.writes.memory_bytes() + self.reads.memory_bytes() + self.backings.memory_bytes();
-        match std::mem::replace(&mut self.charged_bytes, bytes) {
-            before if before < bytes => self.arena.charge_used(bytes - before),
-            before if before > bytes => self.arena.discharge(before - bytes),
-            _ => {}
-        }
+        self.charge.resize(&self.arena, bytes);
     }
 }
 
 impl Drop for Flash {
     fn drop(&mut self) {
-        self.arena.discharge(self.charged_bytes);
         self.arena.note_flash(self.budget_bytes, 0);
     }
 }
@@ -182,7 +177,7 @@ impl Engine {
             deferral: Deferral::default(),
             unwritten: Vec::new(),
             is_blocking: false,
-            charged_bytes: 0,
+            charge: Charge::default(),
             budget_bytes: 0,
             arena: self.arena.clone(),
             statistics: Statistics::default(),
@@ -191,7 +186,7 @@ impl Engine {
             spills_at_once: false,
         });
         flash.recharge();
-        flash.budget_bytes = flash.charged_bytes;
+        flash.budget_bytes = flash.charge.bytes();
         self.arena.note_flash(0, flash.budget_bytes);
         self.flash = Some(flash);
     }

@@ -38,7 +38,7 @@ impl Engine {
 
     /// Forgets all reads, after a flush.
     pub fn forget_readers(&mut self) {
-        self.listeners.forget_readers(&self.arena);
+        self.listeners.forget_readers();
     }
 
     /// Counts the tracked keys, the readers of all these keys together, and the tracked prefixes.

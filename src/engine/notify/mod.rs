@@ -17,6 +17,8 @@ pub(crate) mod near_cache;
 mod tracking;
 mod watch;
 
+use std::sync::Arc;
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::mem;
@@ -170,9 +172,9 @@ impl Listeners {
 
 /// Invalidations.
 impl Listeners {
-    pub fn track(&mut self, wanted: &Wanted, arena: &Arena, random: &mut Random) {
+    pub fn track(&mut self, wanted: &Wanted, arena: &Arc<Arena>, random: &mut Random) {
         if !wanted.reads && wanted.prefixes.is_empty() {
-            self.forget_readers(arena);
+            self.forget_readers();
             self.readers = None;
         } else {
             self.readers.get_or_insert_default().want(wanted, arena, random);
@@ -180,9 +182,9 @@ impl Listeners {
         self.unmute();
     }
 
-    pub fn forget_readers(&mut self, arena: &Arena) {
+    pub fn forget_readers(&mut self) {
         if let Some(readers) = &mut self.readers {
-            readers.clear(arena);
+            readers.clear();
         }
     }
 
@@ -203,7 +205,7 @@ impl Listeners {
     }
 
     /// See [`Readers::note_read`].
-    pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arena, random: &mut Random) {
+    pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arc<Arena>, random: &mut Random) {
         if let Some(readers) = &mut self.readers {
             readers.note_read(key, reader, bytes_max, arena, random);
         }

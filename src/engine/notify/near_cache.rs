@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
+use crate::arena::Charge;
 use crate::engine::Engine;
 use crate::engine::store::segment::Location;
 use crate::key::Key;
@@ -141,7 +142,7 @@ pub(crate) struct Change {
 pub(in crate::engine) struct NearKeys {
     /// Ordered by routing hash, so that the keys of a tag are adjacent.
     keys: BTreeSet<Change>,
-    charged_bytes: usize,
+    charge: Charge,
     forgets: Option<Arc<Forgets>>,
     /// This process's lease for the keys of this core.
     own_lease: Option<Arc<Lease>>,
@@ -315,12 +316,7 @@ impl Engine {
 
     fn charge_readers(&mut self) {
         let bytes = (self.near.keys.len() * ENTRY_BYTES).next_multiple_of(limits::HELD_BYTES_STEP);
-        let before = std::mem::replace(&mut self.near.charged_bytes, bytes);
-        if bytes > before {
-            self.arena.charge_used(bytes - before);
-        } else if bytes < before {
-            self.arena.discharge(before - bytes);
-        }
+        self.near.charge.resize(&self.arena, bytes);
     }
 }
 

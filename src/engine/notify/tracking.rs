@@ -8,8 +8,9 @@
 //! The table follows redis.io, *Client-side caching*.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use crate::arena::Arena;
+use crate::arena::{Arena, Charge};
 use crate::call::Random;
 use crate::call::databases::records::Record;
 use crate::key::{Key, KeyName, database_of};
@@ -49,7 +50,7 @@ pub(super) struct Readers {
     count: usize,
     /// The memory of the entries, and the amount that is charged to the memory of items.
     bytes: usize,
-    charged_bytes: usize,
+    charge: Charge,
     pub invalidations: Vec<Invalidated>,
 }
 
@@ -63,14 +64,14 @@ struct TrackedKey {
 
 impl Readers {
     /// Applies new settings. A lower limit takes effect at once.
-    pub fn want(&mut self, wanted: &Wanted, arena: &Arena, random: &mut Random) {
+    pub fn want(&mut self, wanted: &Wanted, arena: &Arc<Arena>, random: &mut Random) {
         self.wanted = wanted.clone();
         self.trim(usize::MAX, random);
         self.charge(arena);
     }
 
     /// Remembers that a client has read a key. The table stays within `bytes_max`, and is charged to the arena.
-    pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arena, random: &mut Random) {
+    pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arc<Arena>, random: &mut Random) {
         if !self.wanted.reads {
             return;
         }
@@ -79,19 +80,12 @@ impl Readers {
         self.charge(arena);
     }
 
-    fn charge(&mut self, arena: &Arena) {
-        let bytes = self.bytes.next_multiple_of(limits::HELD_BYTES_STEP);
-        if bytes > self.charged_bytes {
-            arena.charge_used(bytes - self.charged_bytes);
-        } else {
-            arena.discharge(self.charged_bytes - bytes);
-        }
-        self.charged_bytes = bytes;
+    fn charge(&mut self, arena: &Arc<Arena>) {
+        self.charge.resize(arena, self.bytes.next_multiple_of(limits::HELD_BYTES_STEP));
     }
 
     /// Forgets all keys without invalidating them.
-    pub fn clear(&mut self, arena: &Arena) {
-        arena.discharge(self.charged_bytes);
+    pub fn clear(&mut self) {
         *self = Self { wanted: std::mem::take(&mut self.wanted), ..Self::default() };
     }
 

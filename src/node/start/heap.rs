@@ -14,7 +14,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::arena::{Arena, system_page_bytes};
+use crate::arena::{Arena, Charge, system_page_bytes};
 use crate::limits;
 use crate::node::options::Config;
 
@@ -27,8 +27,8 @@ pub(in crate::node) struct Heap {
     peak_bytes: usize,
     /// Least memory beside the arena since the last trim, in bytes.
     trimmed_bytes: usize,
-    /// Waste that is charged now, in bytes.
-    charged_bytes: usize,
+    /// The waste that is charged now.
+    charge: Charge,
     pub look_at: Instant,
     /// No trim before then: it locks the heap of each core for a moment.
     trim_at: Instant,
@@ -48,30 +48,25 @@ impl Heap {
         let (allowed_bytes, trimmed_bytes) = (*ALLOWED_BYTES.get()?, beside_bytes(arena, 0)?);
         let (allowed_bytes, now) = (allowed_bytes.max(trimmed_bytes), Instant::now());
         let arena = arena.clone();
-        Some(Self { arena, allowed_bytes, peak_bytes: 0, trimmed_bytes, charged_bytes: 0, look_at: now, trim_at: now })
+        Some(Self { arena, allowed_bytes, peak_bytes: 0, trimmed_bytes, charge: Charge::default(), look_at: now, trim_at: now })
     }
 
     /// Trims and charges. It costs a few loads unless collections have shrunk.
     pub fn look(&mut self) {
-        let live_bytes = self.arena.charged_bytes().saturating_sub(self.charged_bytes);
+        let live_bytes = self.arena.charged_bytes().saturating_sub(self.charge.bytes());
         self.peak_bytes = self.peak_bytes.max(live_bytes);
         let freed_bytes = self.peak_bytes - live_bytes;
         // The copies of long requests are no waste.
         let allowed_bytes = self.allowed_bytes + self.arena.reserved_bytes();
         let waste_bytes = if freed_bytes < STEP_BYTES { 0 } else { self.trim().saturating_sub(allowed_bytes) };
         let wanted = waste_bytes.min(freed_bytes).min(self.arena.limit_bytes() / 2) / STEP_BYTES * STEP_BYTES;
-        match wanted.checked_sub(self.charged_bytes) {
-            Some(0) => {}
-            Some(more) => self.arena.charge_used(more),
-            None => self.arena.discharge(self.charged_bytes - wanted),
-        }
-        self.charged_bytes = wanted;
+        self.charge.resize(&self.arena, wanted);
         self.look_at = Instant::now() + LOOK_PERIOD;
     }
 
     /// Hands free pages back if that promises enough. Returns the memory beside the arena.
     fn trim(&mut self) -> usize {
-        let measure = || beside_bytes(&self.arena, self.charged_bytes).unwrap_or(0);
+        let measure = || beside_bytes(&self.arena, self.charge.bytes()).unwrap_or(0);
         let (bytes, started) = (measure(), Instant::now());
         self.trimmed_bytes = self.trimmed_bytes.min(bytes);
         if bytes < self.trimmed_bytes + (self.arena.limit_bytes() / TRIM_PART).max(2 * STEP_BYTES) || started < self.trim_at {

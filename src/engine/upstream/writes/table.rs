@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::receipts::{Awaited, Receipt, Receipts, Verdict};
 use super::{Account, Batch, Decision, Mode, Outcome, Policy, REFUSED, Update};
-use crate::arena::Arena;
+use crate::arena::{Arena, Charge};
 use crate::buffer::Buffer;
 use crate::key::{Key, database_of};
 use crate::limits;
@@ -55,7 +55,7 @@ pub(crate) struct Unsaved {
     clock_ms: u64,
     now: Timestamp,
     serial: u64,
-    bytes: usize,
+    charge: Charge,
     arena: Arc<Arena>,
     cores: u16,
 }
@@ -161,7 +161,7 @@ impl Unsaved {
             clock_ms: 0,
             now: Timestamp::default(),
             serial: 0,
-            bytes: 0,
+            charge: Charge::default(),
             arena,
             cores,
         }
@@ -243,12 +243,12 @@ impl Unsaved {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.charge.bytes()
     }
 
     /// Whether the entries and their items take more than this many eighths of this core's memory.
     pub(super) fn exceeds(&self, eighths: usize) -> bool {
-        2 * self.bytes > self.arena.limit_bytes() / usize::from(self.cores.max(1)) / 8 * eighths
+        2 * self.bytes() > self.arena.limit_bytes() / usize::from(self.cores.max(1)) / 8 * eighths
     }
 
     fn is_through(&self, rule: usize) -> bool {
@@ -379,9 +379,7 @@ impl Unsaved {
     }
 
     fn charge(&mut self, rule: usize, before: usize, after: usize) {
-        self.arena.charge_used(after);
-        self.arena.discharge(before);
-        self.bytes = self.bytes + after - before;
+        self.charge.resize(&self.arena, self.bytes() + after - before);
         let account = &mut self.lanes[rule].account;
         account.pending_bytes = account.pending_bytes + after as u64 - before as u64;
     }
@@ -611,12 +609,6 @@ impl Unsaved {
     fn slot(&mut self, ms: u64) -> Slot {
         self.serial += 1;
         (ms, self.serial)
-    }
-}
-
-impl Drop for Unsaved {
-    fn drop(&mut self) {
-        self.arena.discharge(self.bytes);
     }
 }
 
