@@ -156,6 +156,9 @@ pub const BATCH_COMMANDS_MAX: usize = 16;
 /// reply, or one burst of the pump. 64 KiB is 500 replies of 100-byte values.
 pub const OUTPUT_TURN_BYTES_MAX: usize = 64 << 10;
 
+/// A collection's packed form of at least this many bytes always grows into a structure: 4 KiB of elements, and its first entry.
+pub(crate) const GROWN_PACKED_BYTES_MIN: usize = 4096 + 16;
+
 /// A collection's packed form that is longer than this becomes a structure even when it is only read, in bytes.
 pub(crate) const READ_PACKED_BYTES_MAX: usize = 8 << 10;
 /// The longest packed form of a collection that spills to flash, in bytes. Each use builds its structure again, while the core waits.

@@ -209,7 +209,7 @@ impl Regions {
         self.free_count.store(table.free.len() as u32, Relaxed);
     }
 
-    /// Whether no core holds a region of this file, so that no durable record needs it.
+    /// Whether no core holds a region of this file, so that no durable record needs it. False before `open`.
     pub fn is_file_unused(&self, file: usize) -> bool {
         let Some(&[first, end]) = self.firsts.get(file..file + 2) else { return false };
         self.is_open() && lock(&self.table).regions[first as usize..end as usize].iter().all(|region| region.holders_count == 0)

@@ -58,6 +58,8 @@ pub(in crate::engine) enum Hindrance {
 pub(crate) struct SpillRule {
     item_bytes_max: usize,
     collection_bytes_max: usize,
+    /// In the packed form.
+    structure_bytes_min: usize,
 }
 
 impl SpillRule {
@@ -67,7 +69,7 @@ impl SpillRule {
         let Value::Large(large) = value else { return true };
         matches!(kind, Kind::HASH | Kind::EXPIRING_HASH | Kind::LIST | Kind::SET | Kind::ZSET)
             && limits::item_total_bytes(limits::ITEM_KEY_BYTES_MAX, large.packed_bytes()) <= self.item_bytes_max
-            && large.packed_bytes() <= limits::SPILLED_COLLECTION_BYTES_MAX
+            && (self.structure_bytes_min..=limits::SPILLED_COLLECTION_BYTES_MAX).contains(&large.packed_bytes())
             && large.footprint_bytes() <= self.collection_bytes_max / 4 * 3
     }
 }
@@ -187,7 +189,9 @@ impl Engine {
     pub(crate) fn spill_rule(&self) -> SpillRule {
         let (item_bytes_max, collection_bytes_max) =
             (self.options.item_bytes_max as usize, self.collection_bytes_max(Kind::HASH));
-        SpillRule { item_bytes_max, collection_bytes_max }
+        // The changes that a replay has yet to read need a structure, and one that has shrunk would come back packed.
+        let structure_bytes_min = if self.is_loading() { limits::GROWN_PACKED_BYTES_MIN } else { 0 };
+        SpillRule { item_bytes_max, collection_bytes_max, structure_bytes_min }
     }
 
     /// Spills a value of which `can_spill` holds, or evicts its item if the tier is hindered. False if it is precious and stays.

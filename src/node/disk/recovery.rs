@@ -101,7 +101,8 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
         log::warn!("the damaged files are kept in {}", keeper.claim()?.keep_damaged()?.display());
     }
     // Writes the owner. Files that a crash has left must go before their numbers are used again.
-    keeper.commit(|_| ())?;
+    let flash = keeper.flash.clone();
+    keeper.commit(|state| tier::note_unused(flash.as_deref(), state))?;
     keeper.sweep()?;
     tier::record(keeper, keeper.logging.is_on)?;
     let is_intact = !has_lost && keeper.tiering.loss.is_none();

@@ -155,10 +155,13 @@ pub(super) fn renew(keeper: &mut Keeper) -> Result<(), String> {
     Ok(())
 }
 
-/// Marks the files without values at a stop, so that the next start can do without them. The cores write no more.
+/// Marks the files without values at a stop, so that the next start can do without them. After a load, which may have spilled into
+/// them, it clears the marks of the files that the start has.
 pub(super) fn note_unused(flash: Option<&Flash>, state: &mut State) {
     let Some((flash, saved)) = flash.zip(state.flash.as_mut()) else { return };
-    saved.files.iter_mut().for_each(|file| file.is_unused = flash.regions().is_file_unused(file.number.into()));
+    for file in saved.files.iter_mut().filter(|file| flash.has_file(file.number)) {
+        file.is_unused = flash.regions().is_file_unused(file.number.into());
+    }
 }
 
 const OUTDATED: &str = "--flash lacks the newest values of the log, so it is an earlier copy or damaged; \

@@ -206,6 +206,10 @@ impl Flash {
         Tier { options, regions: self.regions.clone(), files: self.shared.clone() }
     }
 
+    pub(super) fn has_file(&self, number: u8) -> bool {
+        self.files.iter().any(|file| file.number == number)
+    }
+
     pub(super) fn regions(&self) -> &Regions {
         &self.regions
     }

@@ -56,11 +56,11 @@ impl SavedTier {
         });
     }
 
-    /// Whether the region with this address lies in a file that a later start will ask for.
+    /// Whether the region with this address lies in the files.
     pub fn has_region(&self, address: Address) -> bool {
         let region_bytes = u64::from(self.region_bytes);
         let has_it = |file: &SavedFile| address.offset() / region_bytes < file.size_bytes / region_bytes;
-        self.files.iter().any(|file| usize::from(file.number) == address.file() && !file.is_unused && has_it(file))
+        self.files.iter().any(|file| usize::from(file.number) == address.file() && has_it(file))
     }
 
     pub(super) fn has_identity(&self, identity: u64) -> bool {

@@ -43,6 +43,7 @@ old_paths!(types::collection);
 
 /// Longest collection that is packed, in bytes.
 pub const PACKED_BYTES_MAX: usize = 4096;
+const _: () = assert!(PACKED_BYTES_MAX + 16 <= crate::limits::GROWN_PACKED_BYTES_MIN);
 /// A large one is packed again with the next change when it is no longer than this, in bytes.
 pub(crate) const PACKED_AGAIN_BYTES: usize = PACKED_BYTES_MAX / 4;
 const _: () = assert!(READ_PACKED_BYTES_MAX == 2 * PACKED_BYTES_MAX);

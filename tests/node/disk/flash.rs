@@ -281,6 +281,39 @@ fn a_start_with_less_memory_spills_the_excess() {
     }
 }
 
+/// The replay spills each collection before it reads its last change.
+#[test]
+#[ignore = "slow"]
+fn a_start_with_less_memory_uses_an_empty_file_and_keeps_collections_that_have_shrunk() {
+    let (site, options) = (Site::new(), "--database 0=keep --flash 192m --durability everysec");
+    let run = site.start(&format!("{options} -m 96"));
+    let (mut client, long, short) = (redis(&run), "x".repeat(5000), "y".repeat(1000));
+    for key in 0..20 {
+        client.ask(&format!(
+            "HSET hash{key} a {long} b {short}; HDEL hash{key} a; RPUSH list{key} {long} {short}; LPOP list{key}"
+        ));
+        client.ask(&format!(
+            "SADD set{key} {long} {short}; SREM set{key} {long}; ZADD z{key} 1 {long} 2 {short}; ZPOPMIN z{key}"
+        ));
+    }
+    fill_hashes(&run, 1500);
+    for key in 0..20 {
+        let changes = format!("HSET hash{key} c 1; RPUSH list{key} c; SADD set{key} c; ZADD z{key} 3 c; HSET h{key} c 1");
+        assert_eq!(client.ask(&changes), "1; 2; 1; 1; 1");
+    }
+    assert_eq!(run.server.connect().stat("flash", "spills"), "0");
+    drop(client);
+    assert_eq!(run.stop(), Some(0));
+    let run = site.start(&format!("{options} -m 16"));
+    has_hashes(&run, 1500);
+    for key in 0..20 {
+        let lengths = format!("HLEN hash{key}; LLEN list{key}; SCARD set{key}; ZCARD z{key}; HLEN h{key}");
+        assert_eq!(redis(&run).ask(&lengths), "2; 2; 2; 2; 4");
+    }
+    drop(run);
+    site.is_refused("--database 0=keep --durability everysec", "is not given");
+}
+
 /// Symptom: the node noticed nothing, and its stop lost the values with the exit code 0.
 #[test]
 #[ignore = "slow"]
