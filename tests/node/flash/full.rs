@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -21,7 +22,7 @@ const BATCH_COUNT: usize = 25;
 struct FlashNode {
     server: Node,
     folder: PathBuf,
-    _file: FlashFile,
+    file: FlashFile,
 }
 
 impl FlashNode {
@@ -31,7 +32,7 @@ impl FlashNode {
         fs::create_dir_all(&folder).unwrap();
         let mut command = node::command(port, &["--cores", "2", "-m", "16", "--flash", &file.option()]);
         command.args(options.split_whitespace()).env("PBCACHE_DISK_SWITCHES", &folder);
-        Self { server: Node::spawn(command, port), folder, _file: file }
+        Self { server: Node::spawn(command, port), folder, file }
     }
 
     fn filled(options: &str) -> Self {
@@ -152,6 +153,23 @@ fn an_export_and_its_import_carry_more_than_the_memory() {
         assert!(output.status.success(), "{tool}: {}", String::from_utf8_lossy(&output.stderr));
     }
     assert_eq!(target.whole_count(), KEYS.end);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_export_names_a_damaged_value_and_skips_it_on_request() {
+    let node = FlashNode::filled("-M");
+    until(|| node.count("pending_io") == 0);
+    let offset = fs::read(&node.file.0).unwrap().chunks(8).position(|chunk| chunk == b"00000007").unwrap();
+    let file = fs::File::options().write(true).open(&node.file.0).unwrap();
+    file.write_all_at(b"XX", 8 * offset as u64).and_then(|()| file.sync_data()).unwrap();
+    for (options, code, words) in [(&[][..], 1, "\"k7\""), (&["--skip"], 0, "1,499 written, 0 gone meanwhile, 1 skipped")] {
+        let mut command = Command::new(program());
+        command.arg("export").arg(node.folder.join("dump.rdb")).args(["--node", &node.server.address().to_string()]);
+        let output = command.args(options).run_to_end();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.code() == Some(code) && text.contains(words), "{text}");
+    }
 }
 
 /// Symptom: a store of such values refused writes at 64 % of `kept_limit_bytes`, long before the alert.

@@ -269,6 +269,10 @@ impl<'a> Writer<'a> {
                 Reply::Error(text) => return Err(links.main.refusal(&text)),
                 _ => self.counts.skipped += 1,
             },
+            Written::Unreadable => {
+                let key = key_name(database.into(), key.name);
+                return Err(format!("the value of {key} cannot be read from --flash; set or delete the key, and try again"));
+            }
             Written::Gone | Written::ExpiringFields => self.counts.skipped += 1,
         }
         Ok(())

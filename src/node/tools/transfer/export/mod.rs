@@ -145,6 +145,7 @@ impl Writer<'_> {
             }
             Written::Gone => self.counts.expired += 1,
             Written::Embedded => self.counts.skip(Unit::Key, &key(), "its type is that of a program which embeds the node")?,
+            Written::Unreadable => self.counts.skip(Unit::Key, &key(), "its value cannot be read from the node's --flash")?,
             Written::ExpiringFields if self.export.family == Some(Family::Redis70) => {
                 self.counts.skip(Unit::Key, &key(), "Redis 7.0 has no hashes with expiring fields")?;
             }

@@ -15,6 +15,7 @@ use super::{form, stream};
 use crate::call::Kind;
 use crate::node::tools::transfer::arguments::Family;
 use crate::node::tools::transfer::connection::Header;
+use crate::resp::errors::FLASH_UNREADABLE;
 use crate::types::keys::dump::TAIL_BYTES;
 use crate::types::keys::dump::body::{write_length, write_text};
 use crate::types::keys::dump::packed::Reader;
@@ -24,6 +25,8 @@ pub(in crate::node::tools::transfer) struct Key<'a> {
     pub deadline_ms: Option<u64>,
     /// `None` for a large value.
     pub dump: Option<Vec<u8>>,
+    /// The node cannot read the value from flash.
+    is_unreadable: bool,
 }
 
 /// The outcome of writing one key.
@@ -39,6 +42,8 @@ pub(in crate::node::tools::transfer) enum Written {
     Embedded,
     /// No server was named that has a form for them.
     ExpiringFields,
+    /// The node cannot read the value from flash.
+    Unreadable,
 }
 
 /// Gives `take` those of the keys that still exist, with the connection at rest. Returns how many are gone.
@@ -86,20 +91,21 @@ fn read_group<'a>(link: &mut Link, group: &[Wanted<'a>]) -> Result<Vec<Key<'a>>,
     // The values may have grown since they were measured.
     let (mut keys, mut room_bytes) = (Vec::new(), 2 * GROUP_BYTES);
     for wanted in group {
-        let (mut dump, mut is_gone) = (None, false);
+        let (mut dump, mut is_gone, mut is_unreadable) = (None, false, false);
         match wanted.is_small.then(|| link.header_or_error()).transpose()? {
             Some(Header::Bulk(size)) if size <= room_bytes => {
                 (dump, room_bytes) = (Some(link.connection.bulk(size)?), room_bytes - size)
             }
             Some(Header::Bulk(size)) => link.connection.copy_bulk(size, |_| Ok(()))?,
             Some(Header::Null) => is_gone = true,
+            Some(Header::Error(text)) if text == FLASH_UNREADABLE => is_unreadable = true,
             Some(Header::Error(text)) if !text.starts_with("OOM") => return Err(link.refusal(&text)),
             Some(Header::Error(_)) | None => {}
             Some(_) => return Err(link.unexpected()),
         }
         let deadline_ms = link.number()?;
         if !is_gone && deadline_ms != ABSENT {
-            keys.push(Key { name: wanted.name, deadline_ms: u64::try_from(deadline_ms).ok(), dump });
+            keys.push(Key { name: wanted.name, deadline_ms: u64::try_from(deadline_ms).ok(), dump, is_unreadable });
         }
     }
     Ok(keys)
@@ -118,6 +124,7 @@ pub(in crate::node::tools::transfer) fn write(
         output.put(value).map(|()| Written::Stored(version))
     };
     match (body, family) {
+        _ if key.is_unreadable => Ok(Written::Unreadable),
         (Some((&form @ (form::STRING | form::LIST | form::SET | form::HASH | form::SORTED_SET), value)), _) => {
             put(form, value, Version::Redis5)
         }
