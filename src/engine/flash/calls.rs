@@ -157,7 +157,7 @@ impl CopyNeed {
     pub fn of(spec: &Spec, words: &[&[u8]]) -> Self {
         match spec.name {
             // A copy tells a length only by its bytes.
-            "strlen" => Self::Value,
+            "strlen" | "memory|usage" => Self::Value,
             "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => Self::Expiry,
             _ if needs_values(spec, words) => Self::Value,
             _ => Self::Header,
@@ -172,6 +172,7 @@ pub(super) fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
     match spec.name {
         "set" => words.iter().skip(3).any(is_option),
         "del" | "unlink" | "exists" | "type" | "strlen" | "record|del" => false,
+        "memory|usage" | "object|freq" | "object|idletime" | "object|refcount" => false,
         "setnx" | "setex" | "psetex" | "mset" | "msetnx" | "msetex" => false,
         "ttl" | "pttl" | "expiretime" | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => false,
         _ => true,

@@ -138,6 +138,7 @@ fn an_unreadable_kept_value_is_an_error_and_never_an_absent_key() {
         // These commands need no bytes, so they succeed only if they read nothing.
         assert_eq!(client.ask(&pipeline(0..8, |n| format!("STRLEN k{n}"))), ["5"; 8].join("; "));
         assert_eq!(client.ask("EXISTS k0; TTL k0; TYPE k0; EXPIRE k0 100; DEL k1; SET k2 new"), "1; -1; string; 1; 1; OK");
+        assert!(client.ask("MEMORY USAGE k5; OBJECT FREQ k5").split("; ").all(|number| number.parse::<u32>().is_ok()));
         node.connect().ask("mg k5 s\r\n", "HD s5\r\n");
         assert!(client.ask("WATCH k0; MULTI; SET k6 new; DEL k7; EXEC; GET k6").ends_with("OK 1; new"));
     }
