@@ -27,7 +27,7 @@ pub(crate) mod replay;
 pub(crate) mod upstream;
 
 pub use disk::{Disk, LoadError, Loaded, Loader, Saver};
-pub(crate) use disk::{LastStubs, Removals, Role};
+pub(crate) use disk::{LastStubs, Role};
 
 old_paths!(shard);
 

@@ -12,7 +12,6 @@ use super::reads;
 use crate::command::{Command, Store, StoreMode, Verb};
 use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
-use crate::time::Timestamp;
 
 impl Engine {
     /// Begins the reads that a waiting command will need. A get needs none: its read is deferred.
@@ -63,9 +62,10 @@ impl Engine {
         self.has_stubs().then(|| self.find_stub(&Key::in_database(name, database, &mut KeyBuffer::new())?))?
     }
 
-    /// Whether a key's value is on flash and holds no deadlines, and its item does not end within so many milliseconds.
-    pub(in crate::engine) fn stays_cold_for(&self, name: &[u8], database: u8, duration_ms: u64) -> bool {
-        let then = Timestamp { unix_ms: self.now.unix_ms + duration_ms };
+    /// Whether a key may be lent without its value to commands that change its expiry. An item that ends during the loan could
+    /// not get its new expiry afterwards.
+    pub(crate) fn may_lend_expiry(&self, name: &[u8], database: u8) -> bool {
+        let then = self.now.plus_ms(LOAN_MS_MAX);
         self.find_named_stub(name, database)
             .is_some_and(|item| item.stub.deadlines.is_none() && !self.log.record(item.found.location).has_ended(then))
     }
@@ -101,3 +101,6 @@ impl Engine {
 /// A value is read ahead only if it takes at most one part in this many of the read table. A longer one could take the room of
 /// the command that it waits behind.
 const TABLE_PART: usize = 4;
+
+/// A transaction gives its keys back within this time, in milliseconds: twelve times its timeout for a slow disk.
+const LOAN_MS_MAX: u64 = 12 * crate::limits::STARVED_MS_MAX;

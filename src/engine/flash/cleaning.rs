@@ -56,6 +56,17 @@ impl ColdCursor {
         self.extent >= log.extents_end()
     }
 
+    /// The records of one extent, if that is a cold segment.
+    pub fn records_of(log: &Log, extent: usize) -> impl Iterator<Item = Location> {
+        let mut cursor = Self { extent, ..Self::default() };
+        std::iter::from_fn(move || {
+            let location;
+            (location, cursor) = cursor.step(log);
+            location
+        })
+        .fuse()
+    }
+
     /// The record at this position, or `None` at the end of an extent; and the next position.
     pub fn step(self, log: &Log) -> (Option<Location>, Self) {
         let extent =

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 
+use super::cleaning::ColdCursor;
 use super::reads::Read;
 use super::stub::Stub;
 use crate::engine::Engine;
@@ -41,8 +42,7 @@ impl Engine {
         segments.sort_unstable_by_key(|id| Reverse(self.log.extent(*id).version_max));
         let mut records = Vec::new();
         for id in segments {
-            let mut offset = 0;
-            while let Some((location, next)) = self.log.next_record(id, offset) {
+            for location in ColdCursor::records_of(&self.log, id as usize) {
                 let record = self.log.record(location);
                 let is_live =
                     || self.slot_of(record.key(), self.hash_at(location)).is_some_and(|slot| slot.location() == location);
@@ -51,7 +51,6 @@ impl Engine {
                 if record.stub().is_some_and(is_saved) && is_live() && !self.is_flushed_or_covered(record) {
                     records.push(record);
                 }
-                offset = next;
             }
             if records.len() >= NEWEST_COUNT {
                 break;

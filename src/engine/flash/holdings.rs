@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::cleaning::ColdCursor;
 use super::mistakes::FlashMistake;
 use super::regions::{Lane, Regions};
 use super::stub::Stub;
@@ -194,16 +195,9 @@ impl Engine {
             return;
         };
         let (log, mut stays) = (&self.log, vec![false; holdings.len()]);
-        for id in (0..log.extents_end()).filter(|id| {
-            log.extent_if(*id).is_some_and(|extent| extent.queue == Queue::KeptCold && extent.value_record().is_none())
-        }) {
-            let mut offset = 0;
-            while let Some((location, next)) = log.next_record(id as u32, offset) {
-                if let Some(region) = log.record(location).stub().and_then(|stub| regions.region_of(&stub)) {
-                    stays[region as usize] = true;
-                }
-                offset = next;
-            }
+        let kept = (0..log.extents_end()).filter(|id| log.extent_if(*id).is_some_and(|extent| extent.queue == Queue::KeptCold));
+        for stub in kept.flat_map(|id| ColdCursor::records_of(log, id)).filter_map(|location| log.record(location).stub()) {
+            regions.region_of(&stub).into_iter().for_each(|region| stays[region as usize] = true);
         }
         for (region, holding) in holdings.iter_mut().enumerate() {
             if holding.is_held && holding.is_kept && !holding.is_open && !stays[region] {

@@ -269,8 +269,8 @@ impl Regions {
         let table = lock(&self.table);
         // The filling of a restored region is not known.
         let is_known = |region: &&Region| region.is_kept && region.filled_bytes > 0 && !region.is_restored;
-        let fillings: Vec<u64> = table.regions.iter().filter(is_known).map(|region| region.filled_bytes.into()).collect();
-        let mean_bytes = fillings.iter().sum::<u64>().checked_div(fillings.len() as u64).unwrap_or(self.region_bytes);
+        let fillings = table.regions.iter().filter(is_known).map(|region| u64::from(region.filled_bytes));
+        let mean_bytes = fillings.clone().sum::<u64>().checked_div(fillings.count() as u64).unwrap_or(self.region_bytes);
         self.kept_bytes_max().min(self.sealed_count_max() * mean_bytes)
     }
 

@@ -62,9 +62,12 @@ impl Engine {
 
     /// Begins some reads of the scrub.
     pub(super) fn scrub_flash(&mut self, now: Timestamp) {
-        let Some(flash) = self.flash.as_deref_mut().filter(|_| self.options.replication.is_some() && self.may_refuse) else {
+        let Some(flash) = self.flash.as_deref_mut() else { return };
+        if self.options.replication.is_none() || !self.may_refuse {
+            // A pass that is left open would keep the core ticking.
+            flash.scrub.cursor = None;
             return;
-        };
+        }
         flash.scrub.begin_if_due(flash.holdings.regions.damage_count());
         for _ in 0..SLICE_RECORDS {
             let Some(flash) = self.flash.as_deref_mut() else { return };
@@ -111,3 +114,23 @@ const PAUSE_MS: u64 = 3_600_000;
 const DAMAGED_MAX: usize = 64;
 /// Records that one tick examines at most.
 const SLICE_RECORDS: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_begins_after_a_week_or_on_new_damage_but_not_twice_in_an_hour() {
+        let mut scrub = Scrub::default();
+        let mut begins = |elapsed_ms, damage_count| {
+            scrub.pass_time(elapsed_ms);
+            scrub.begin_if_due(damage_count);
+            scrub.cursor.take().inspect(|_| scrub.idle_ms = 0).is_some()
+        };
+        assert_eq!(
+            [begins(PERIOD_MS - 1, 0), begins(1, 0), begins(PERIOD_MS - 1, 0), begins(1, 0)],
+            [false, true, false, true]
+        );
+        assert_eq!([begins(PAUSE_MS - 1, 1), begins(1, 1), begins(PAUSE_MS, 1)], [false, true, false]);
+    }
+}

@@ -88,7 +88,11 @@ impl ColdManifest {
                 logs.read(*core, beat, |index, record| match *record {
                     Record::Stub { replica, uses } if roles[index as usize] == Role::Resolved => {
                         let Some(stub) = Stub::of_value(replica.value) else { return Err(Failure::Source(DAMAGED_LOG.into())) };
-                        if group_of(&stub) == group { self.resolve(&replica, uses, values.read(&stub), output) } else { Ok(()) }
+                        if group_of(&stub) == group {
+                            self.resolve(&replica, uses, || values.read(&stub), output)
+                        } else {
+                            Ok(())
+                        }
                     }
                     _ => Ok(()),
                 })?;
@@ -99,12 +103,19 @@ impl ColdManifest {
         Ok(Converted { snapshot, bytes })
     }
 
-    /// Writes the item of a stub, if `value` was read.
-    fn resolve(&self, replica: &Replica<'_>, uses: u8, value: Option<Vec<u8>>, output: &mut Output) -> Result<(), Failure> {
-        match value {
+    /// Writes the item of a stub, with the value that `read` gives.
+    fn resolve(
+        &self,
+        replica: &Replica<'_>,
+        uses: u8,
+        read: impl FnOnce() -> Option<Vec<u8>>,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        let has_expired = || replica.expiry.expired(Timestamp { unix_ms: unix_ms() }.seconds());
+        match if has_expired() { None } else { read() } {
             Some(value) => output.append(&Record::Item { replica: Replica { value: Value::Bytes(&value), ..*replica }, uses }),
             // A member of a ring makes a tombstone of it.
-            None if replica.expiry.expired(Timestamp { unix_ms: unix_ms() }.seconds()) => output.append(&Record::Item {
+            None if has_expired() => output.append(&Record::Item {
                 replica: Replica { value: Value::EMPTY, typing: Typing::default(), ..*replica },
                 uses,
             }),

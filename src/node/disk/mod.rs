@@ -198,7 +198,7 @@ impl fmt::Display for Refused {
 }
 
 /// A fresh seed for the salts of files.
-fn seed() -> u64 {
+pub(super) fn seed() -> u64 {
     ahash::RandomState::new().hash_one(std::time::SystemTime::now())
 }
 

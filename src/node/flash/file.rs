@@ -67,7 +67,7 @@ fn look_at_file(option: &FlashFile, metadata: &Metadata, heads: &[Head]) -> Resu
     check_kind(&option.path, metadata)?;
     let file = File::options().read(true).write(true).open(&option.path).map_err(|error| unusable(&error))?;
     Ok(Look {
-        found: read_own_head(&file, option, heads)?,
+        found: own_head(&file, &read_first_block(&file)?, option, heads)?,
         place: Place::Existing { device: metadata.dev(), inode: metadata.ino() },
         length_bytes: metadata.len(),
         device: metadata.dev(),
@@ -120,8 +120,9 @@ impl Locked {
             process::when_free(LOCK_WAIT, || sys::flock(&file, libc::LOCK_EX)).map_err(|error| unlockable(&error))?;
             let metadata = file.metadata().map_err(|error| unusable(&error))?;
             check_kind(path, &metadata)?;
-            let found = read_own_head(&file, option, heads)?;
-            if matches!(found, Found::Whole(_)) && read_head(&file) != Ok(found) {
+            let block = read_first_block(&file)?;
+            let found = own_head(&file, &block, option, heads)?;
+            if matches!(found, Found::Whole(_)) && Head::decode(&block) != found {
                 log::warn!("{}", sentence(path, "has a damaged head, which is written again; check that disk"));
             }
             Ok(Self { option: option.clone(), file, found, old_bytes: (!is_new).then_some(metadata.len()) })
@@ -227,7 +228,11 @@ fn read_first_block(file: &File) -> Result<Vec<u8>, String> {
 }
 
 pub(super) fn read_head(file: &File) -> Result<Found, String> {
-    match Head::decode(&read_first_block(file)?) {
+    known_head(&read_first_block(file)?)
+}
+
+fn known_head(block: &[u8]) -> Result<Found, String> {
+    match Head::decode(block) {
         Found::Newer { format } => Err(format!(
             "was written by a newer pbcache (format {format}), and this one reads up to format {FORMAT}; use the newer release"
         )),
@@ -236,16 +241,15 @@ pub(super) fn read_head(file: &File) -> Result<Found, String> {
 }
 
 /// Refuses a file that this node may not overwrite. A damaged head counts as the one of `heads` that it was: the values have checksums.
-fn read_own_head(file: &File, option: &FlashFile, heads: &[Head]) -> Result<Found, String> {
-    let block = read_first_block(file)?;
-    if !matches!(Head::decode(&block), Found::Whole(_)) {
+fn own_head(file: &File, block: &[u8], option: &FlashFile, heads: &[Head]) -> Result<Found, String> {
+    if !matches!(Head::decode(block), Found::Whole(_)) {
         if begins_with_zeros(file) {
             return Ok(Found::Empty);
-        } else if let Some(head) = heads.iter().find(|head| head.is_damaged_in(&block)) {
+        } else if let Some(head) = heads.iter().find(|head| head.is_damaged_in(block)) {
             return Ok(Found::Whole(*head));
         }
     }
-    match read_head(file)? {
+    match known_head(block)? {
         Found::Foreign if !option.replaces_foreign => {
             Err("is not a flash file of pbcache; delete it, or give another path".into())
         }

@@ -10,13 +10,15 @@ use std::path::Path;
 use crate::disk::{Reader, Recovered};
 use crate::membership;
 use crate::node::disk::state::{Layout, ORDERED_FOLDER, State};
-use crate::node::disk::{folder, name_keys};
-use crate::node::flash::audit::Audit;
+use crate::node::disk::{folder, name_keys, seed};
+use crate::node::flash::audit;
+use crate::node::flash::values::ColdValues;
 use crate::node::ordered;
 use crate::node::ring::members;
 use crate::runtime::os::clock::unix_ms;
 use crate::runtime::os::disk_files::Files;
 use crate::runtime::os::sys;
+use crate::shard::LastStubs;
 
 /// A line for each part of the folder, and the verdict. An error if anything is damaged or missing.
 pub fn run(folder: &Path) -> Result<String, String> {
@@ -29,7 +31,7 @@ pub fn run(folder: &Path) -> Result<String, String> {
     if let Some(log) = &state.log {
         if let Some(tier) = &state.flash {
             for entry in &tier.files {
-                let outcome = report.audit.values.open(tier, entry, folder);
+                let outcome = report.values.open(tier, entry, folder);
                 report.add("flash file", outcome);
             }
         }
@@ -68,7 +70,7 @@ struct Report {
     lines: String,
     is_unreadable: bool,
     damaged_bytes: u64,
-    audit: Audit,
+    values: ColdValues,
 }
 
 impl Report {
@@ -82,16 +84,29 @@ impl Report {
         for core in 0..layout.cores {
             let outcome = open(core).and_then(|(files, reader)| {
                 layout.check_origin(reader.origin(), core)?;
-                self.read(files, reader)
+                let mut last = LastStubs::new(seed());
+                let text = self.read(files, reader, &mut last)?;
+                if last.is_empty() {
+                    return Ok(text);
+                }
+                let (files, reader) = open(core)?;
+                let lost = audit::lost_keys(&mut self.values, &last, files, reader)?;
+                match name_keys(lost.iter()) {
+                    None => Ok(text),
+                    Some(keys) => Err(format!("{text}, {} values on flash are damaged or missing: {keys}", lost.len())),
+                }
             });
             self.add(&format!("{noun} of core {core}"), outcome);
         }
     }
 
-    fn read(&mut self, mut files: Files, mut reader: Reader) -> Result<String, String> {
+    fn read(&mut self, mut files: Files, mut reader: Reader, last: &mut LastStubs) -> Result<String, String> {
         let mut records_count = 0;
         while let Some(records) = reader.next(&mut files).map_err(|error| error.to_string())? {
-            records_count += records.inspect(|record| self.audit.take(record)).count();
+            for record in records {
+                last.take(records_count, &record);
+                records_count += 1;
+            }
         }
         let Recovered { read_bytes, damaged_bytes, torn_bytes, .. } = reader.finish();
         self.damaged_bytes += damaged_bytes;
@@ -102,11 +117,7 @@ impl Report {
         if torn_bytes > 0 {
             _ = write!(text, ", {torn_bytes} bytes of an unfinished write at the end");
         }
-        let lost = self.audit.finish();
-        match name_keys(lost.iter()) {
-            None => Ok(text),
-            Some(keys) => Err(format!("{text}, {} values on flash are damaged or missing: {keys}", lost.len())),
-        }
+        Ok(text)
     }
 }
 

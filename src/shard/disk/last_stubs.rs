@@ -16,7 +16,7 @@ use crate::version::Version;
 
 /// The flushes and the deletes of records in one log. They remove items without naming their keys.
 #[derive(Default)]
-pub(crate) struct Removals {
+struct Removals {
     fence: Version,
     /// By database id, and then by the record's name.
     covers: HashMap<u8, HashMap<Box<[u8]>, Version>>,
@@ -24,7 +24,7 @@ pub(crate) struct Removals {
 
 impl Removals {
     /// Takes the next record of the log.
-    pub fn take(&mut self, record: &Record<'_>) {
+    fn take(&mut self, record: &Record<'_>) {
         let (key, version) = match *record {
             Record::Fence(version) => return self.fence = self.fence.max(version),
             Record::Note { topic: COVER, version, bytes } => (bytes, version),
@@ -38,7 +38,7 @@ impl Removals {
     }
 
     /// Whether this version of a stored key is removed.
-    pub fn has(&self, key: &[u8], version: Version) -> bool {
+    fn has(&self, key: &[u8], version: Version) -> bool {
         let cover = records::Record::of_tagged(key).and_then(|record| self.covers.get(&record.place)?.get(record.name));
         version < self.fence || cover.is_some_and(|cover| version < *cover)
     }
@@ -78,6 +78,10 @@ impl LastStubs {
             Record::Dropped { key, .. } => _ = self.indexes.remove(&self.hash(key.bytes)),
             _ => {}
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.indexes.is_empty()
     }
 
     /// The role of a record, once all were taken. No copied record of a key precedes its stub, so the values may be written first.

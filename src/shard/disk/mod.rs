@@ -26,7 +26,7 @@ pub(super) mod records;
 mod saver;
 
 use duplicates::Duplicates;
-pub(crate) use last_stubs::{LastStubs, Removals, Role};
+pub(crate) use last_stubs::{LastStubs, Role};
 pub use loader::{LoadError, Loaded, Loader};
 use records::record;
 pub use saver::Saver;

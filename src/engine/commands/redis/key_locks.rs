@@ -182,12 +182,6 @@ impl Engine {
         }
     }
 
-    /// Whether a key may be lent without its value to commands that change its expiry. An item that ends during the loan could
-    /// not get its new expiry afterwards.
-    pub(crate) fn may_lend_expiry(&self, name: &[u8], database: u8) -> bool {
-        self.stays_cold_for(name, database, LOAN_MS_MAX)
-    }
-
     /// Works like `take_back` for a key that was lent without its value, and has only got a new expiry.
     pub(crate) fn take_back_expiry(
         &mut self,
@@ -345,7 +339,5 @@ fn has_wide_call(command: &Command<'_>, mut is_meant: impl FnMut((Call, &[u8])) 
 const HOLD_MS_MAX: u64 = crate::limits::STARVED_MS_MAX / 2;
 /// Time for which later pushes and their blocked clients may overtake a command, in milliseconds.
 const OVERTAKEN_MS_MAX: u64 = 10;
-/// A transaction gives its keys back within this time, in milliseconds: twelve times its timeout for a slow disk.
-const LOAN_MS_MAX: u64 = 12 * crate::limits::STARVED_MS_MAX;
 /// Capacity that an empty lock table keeps.
 const CLAIMS_KEPT_MAX: usize = 256;
