@@ -249,9 +249,13 @@ pub(crate) fn prefetch_line(shard: &Exposed, key: &Key<'_>) -> u64 {
 /// be wrong. `None` if only the owner knows it.
 pub(crate) fn guess_copied_bytes(shard: &Exposed, key: &Key<'_>) -> Option<usize> {
     let Some(slot) = shard.index.first_match(shard.hasher.hash(key), shard.lines_count())? else { return Some(0) };
+    let source = Source::at(shard, slot.location())?;
     // SAFETY: a source has the bytes of a front.
-    let front: Front = unsafe { load_racy(Source::at(shard, slot.location())?.start) };
-    item::copied_bytes_by_front(front.as_flattened())
+    let front: Front = unsafe { load_racy(source.start) };
+    item::copied_bytes_by_front(front.as_flattened(), |offset| {
+        // SAFETY: the block lies within the bytes that are left of the source.
+        (offset + 16 <= source.left_bytes).then(|| unsafe { load_racy::<1>(source.start.add(offset))[0] })
+    })
 }
 
 /// Whether the shard's rules let this reader answer. Valid only under an unchanged gate.

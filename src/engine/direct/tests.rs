@@ -495,3 +495,12 @@ fn a_reader_that_races_with_the_writer_sees_whole_values_that_never_go_back() {
         is_over.store(true, Ordering::Relaxed);
     });
 }
+
+#[test]
+fn a_reader_knows_the_length_of_a_long_value_behind_a_key_of_any_length() {
+    let mut bench = Bench::new(4 << 20);
+    for name in [1, 100, 250].map(|length| "k".repeat(length)) {
+        bench.set(&name, &[0; 20_000]);
+        assert_eq!(guess_copied_bytes(&bench.shard, &Key::new(name.as_bytes())), Some(20_000), "{}", name.len());
+    }
+}

@@ -480,14 +480,14 @@ pub(in crate::engine) fn size_by_header(header: &[u8]) -> Result<usize, usize> {
 }
 
 /// The bytes that a get copies of the record that starts with these: its header, and its type if it has one. `None` if the value is not in
-/// the record, unless these bytes reach the length of its pages or its stub.
-pub(in crate::engine) fn copied_bytes_by_front(bytes: &[u8]) -> Option<usize> {
+/// the record, unless it has pages or a stub. `load` gives the record's bytes at an offset, for their length.
+pub(in crate::engine) fn copied_bytes_by_front(bytes: &[u8], load: impl FnOnce(usize) -> Option<[u8; 16]>) -> Option<usize> {
     let (word, (start, length)) = (u32_at(bytes, 12), key_place(bytes));
     let inline_bytes = (word & VALUE_MASK) as usize;
     if word & EXTENT_BIT == 0 {
         return Some(inline_bytes.min(COPIED_VALUE_BYTES_MAX));
     }
-    let reference = bytes.get(start + length..)?.first_chunk::<8>().filter(|_| inline_bytes >= 8)?;
+    let reference = &load(start + length).filter(|_| inline_bytes >= 8)?;
     Some(match u32_at(reference, 0) {
         length if length & STUB_BIT != 0 => Stub::value_bytes_in(length) as usize,
         _ => (u32_at(reference, EXTENT_ID_BYTES) as usize).min(COPIED_VALUE_BYTES_MAX),
