@@ -3,8 +3,8 @@
 
     benches/parts/policies.py target/release/pbcache memcached valkey-server
 
-The default policy stands beside memcached, and the others beside Valkey with the same policy. A peer's limit is chosen so that its full
-process is as large as pbcache's with eight cores, and the node of one core gets the same limit as that. All servers of a workload get the
+The default policy stands beside memcached, and the others beside Valkey with the same policy. The limits of the peer and of the node
+with one core are chosen so that their full processes are as large as pbcache's with eight cores. All servers of a workload get the
 same requests in turn, which takes long enough for Valkey's clock of uses, in seconds. Values have 1,000 bytes.
 
 Unit: misses per read, after the memory was written once. Prints a Markdown table, in about three minutes.
@@ -17,6 +17,7 @@ import socket
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -137,9 +138,9 @@ class Programs(NamedTuple):
     memcached: str
     valkey: str
 
-    def own(self, policy: str, cores: int) -> list[str]:
+    def own(self, policy: str, cores: int, limit_mb: int) -> list[str]:
         chosen = [] if policy == "default" else ["--redis_config", f"maxmemory-policy={policy}"]
-        return [self.pbcache, "-t", str(cores), "-m", str(MEMORY_MB), "-l", "127.0.0.1", "--admin_port", "0", "--disable_tuning_hint", *chosen]
+        return [self.pbcache, "-t", str(cores), "-m", str(limit_mb), "-l", "127.0.0.1", "--admin_port", "0", "--disable_tuning_hint", *chosen]
 
     def peer(self, policy: str, limit_mb: int) -> list[str]:
         if policy == "default":
@@ -160,18 +161,37 @@ def full_mb(command: list[str], policy: str) -> float:
         return cache.resident_mb()
 
 
-def peer_limit_mb(programs: Programs, policy: str) -> int:
-    wanted_mb = full_mb(programs.own(policy, 8), policy)
-    return MEMORY_MB + round(wanted_mb - full_mb(programs.peer(policy, MEMORY_MB), policy))
+def limit_mb_for(wanted_mb: float, command: Callable[[int], list[str]], policy: str) -> int:
+    """The limit at which a server's full process has the wanted size. The second step corrects for overhead that grows with the limit."""
+    limit_mb = MEMORY_MB
+    for _ in range(2):
+        limit_mb += round(wanted_mb - full_mb(command(limit_mb), policy))
+    return limit_mb
 
 
-def measure(programs: Programs, workload: Workload, limits_mb: dict[str, int]) -> Iterator[str]:
+class Limits(NamedTuple):
+    """In MB."""
+
+    one_core: int
+    peer: int
+
+
+def limits_of(programs: Programs, policy: str) -> Limits:
+    wanted_mb = full_mb(programs.own(policy, 8, MEMORY_MB), policy)
+    return Limits(
+        one_core=limit_mb_for(wanted_mb, partial(programs.own, policy, 1), policy),
+        peer=limit_mb_for(wanted_mb, partial(programs.peer, policy), policy),
+    )
+
+
+def commands_of(programs: Programs, policy: str, limits: Limits) -> list[list[str]]:
+    return [programs.own(policy, 1, limits.one_core), programs.own(policy, 8, MEMORY_MB), programs.peer(policy, limits.peer)]
+
+
+def measure(programs: Programs, workload: Workload, limits: dict[str, Limits]) -> Iterator[str]:
     """The cells of a workload's row."""
     with ExitStack() as stack:
-        groups = [
-            [start(stack, command, workload, policy) for command in (programs.own(policy, 1), programs.own(policy, 8), programs.peer(policy, limit_mb))]
-            for policy, limit_mb in limits_mb.items()
-        ]
+        groups = [[start(stack, command, workload, policy) for command in commands_of(programs, policy, limits[policy])] for policy in POLICIES]
         rng = random.Random(1)
         for number in range(workload.steps_count):
             step = workload.step(rng, number)
@@ -186,11 +206,11 @@ def main() -> None:
     for name in Programs._fields:
         parser.add_argument(name, type=program_path)
     programs = Programs(**vars(parser.parse_args()))
-    limits_mb = {policy: peer_limit_mb(programs, policy) for policy in POLICIES}
-    print(f"Misses of pbcache with 1 / 8 cores and {MEMORY_MB} MB; then of its peer, with these limits in MB: {limits_mb}\n")
+    limits = {policy: limits_of(programs, policy) for policy in POLICIES}
+    print(f"Misses of pbcache with 1 / 8 cores, and then of its peer. Eight cores have {MEMORY_MB} MB, and the others: {limits}\n")
     print(f"| workload | {' | '.join(POLICIES)} |\n|---{'|---' * len(POLICIES)}|")
     for workload in WORKLOADS:
-        print(f"| {workload.name} | {' | '.join(measure(programs, workload, limits_mb))} |", flush=True)
+        print(f"| {workload.name} | {' | '.join(measure(programs, workload, limits))} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -234,3 +234,23 @@ fn short_items_in_use_stay_while_writes_evict_long_values() {
         }
     }
 }
+
+/// Symptom: `volatile-lru` held a tenth fewer sessions than `allkeys-lru`. Cause: it evicted in place, and the holes stayed.
+#[test]
+#[ignore = "slow"]
+fn every_policy_fills_the_memory_with_live_items() {
+    for mut node in Node::each(&POLICIES).filter(|node| node.value.len() == LENGTHS[0]) {
+        let (fits, mut random) = (node.capacity(), Random(5));
+        for number in 0..3 * fits {
+            node.set(number, if number % 3 == 0 { Exptime(600) } else { HOUR });
+            node.get(number.saturating_sub(random.below(fits as u64) as usize));
+        }
+        let items_count: u64 = node.engines.iter().map(|engine| engine.statistics().items_count).sum();
+        // Each core has open and spare segments.
+        assert!(
+            items_count as usize * 100 >= fits * (98 - 2 * node.engines.len()),
+            "{}: {items_count} of {fits} items",
+            node.name
+        );
+    }
+}

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Under this policy the engine behaves as if eviction were disabled (`reclaim`), with one more source of dead memory. Compaction
-//! then frees the segments, so an item without an expiry is never lost for lack of space.
+//! then frees the segment, so an item without an expiry is never lost for lack of space.
 //!
 //! Shares of the memory would not balance the cores, because items without an expiry may fill any part of each. So each core
 //! publishes the rank of its next victim, and leaves the eviction to cores with lower ones.
@@ -16,6 +16,7 @@
 //! Lives here: the policy, and the choice of victims under it. Not here: the usual eviction (`eviction`), compaction (`store::compaction`).
 //! Sampling follows Redis' `src/evict.c`, with extents in place of keys.
 
+use super::Reason;
 use crate::arena::PAGE_BYTES;
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
@@ -233,6 +234,10 @@ impl Engine {
         self.log.extent_mut(id).expiry_min_s = expiry_min_s;
         if self.log.extent(id).state == State::Sealed {
             self.pass_examined(id);
+            // Otherwise the holes would stay until an eighth of the memory is dead.
+            if self.log.is_sparse(id) && self.log.free_count() > 0 {
+                self.start(id, Reason::Compaction);
+            }
         }
     }
 

@@ -536,6 +536,11 @@ impl Log {
         self.candidates.first(threshold).filter(|&id| !all_dead || self.extents[id as usize].live_items == 0)
     }
 
+    /// Whether a sealed segment has enough dead bytes to be compacted at all.
+    pub fn is_sparse(&self, id: u32) -> bool {
+        self.candidates.eighths(id).is_some()
+    }
+
     /// A sealed segment that is worth compacting while memory is not short. `is_quiet`: nothing has been written for a while.
     pub fn dispensable(&self, is_quiet: bool) -> Option<u32> {
         let sealed_bytes = self.sealed_count << self.segment_shift;
