@@ -119,7 +119,11 @@ impl Node {
     /// # Errors
     /// As `start`.
     pub fn start_from(config: Config, registry: &'static Registry) -> Result<Self, StartError> {
-        assembly::start(config, registry)
+        let node = assembly::start(config, registry)?;
+        if start::heap::is_claimed() {
+            start::program_pages::unmap();
+        }
+        Ok(node)
     }
 
     /// Calls `ready` when this node has all that it is to own, votes in its ordered groups, and no member refuses it: at once where it is

@@ -109,13 +109,13 @@ fn a_line_without_end_is_refused_and_closed() {
 #[test]
 fn an_endless_multi_get_takes_bounded_memory() {
     let mut server = Node::start(&["--cores", "1"]);
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     let mut client = server.connect();
     client.send("get ");
     let keys = format!("{} ", "k".repeat(250)).repeat(4000);
     (0..32).for_each(|_| client.send(&keys));
     client.ask("\r\n", "END\r\n");
-    assert!(server.resident_bytes() < before + (8 << 20));
+    assert!(server.data_bytes() < before + (8 << 20));
     assert!(server.is_running());
 }
 
@@ -135,7 +135,7 @@ fn a_get_of_2_mb_of_keys_is_answered() {
 #[test]
 fn many_long_lines_at_once_are_refused_before_they_fill_the_memory() {
     let server = Node::start(&["--cores", "1", "--memory_size", "64"]);
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     let line = format!("get {}", "key ".repeat(200_000));
     let mut clients: Vec<_> = (0..40).map(|_| server.connect()).collect();
     for client in &mut clients {
@@ -153,7 +153,7 @@ fn many_long_lines_at_once_are_refused_before_they_fill_the_memory() {
             refused += usize::from(hears);
             !hears
         });
-        let grown = server.resident_bytes().saturating_sub(before);
+        let grown = server.data_bytes().saturating_sub(before);
         assert!(grown < 20 << 20, "grew by {grown} bytes");
     }
     server.connect().ask("version\r\n", "VERSION ");
@@ -203,7 +203,7 @@ fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
         let mut client = server.connect();
         client.ask(set("k", &value(10_000)), "STORED\r\n");
         client.ask(set("large", &value(500_000)), "STORED\r\n");
-        let before = server.resident_bytes();
+        let before = server.data_bytes();
         let mut greedy: Vec<_> = (0..20).map(|_| TcpStream::connect(server.address()).unwrap()).collect();
         for (index, stream) in greedy.iter_mut().enumerate() {
             stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -218,7 +218,7 @@ fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
         for _ in 0..100 {
             client.ask("get k\r\n", hit("k", &value(10_000)));
         }
-        let grown = server.resident_bytes().saturating_sub(before);
+        let grown = server.data_bytes().saturating_sub(before);
         assert!(grown < allowance, "{engine}: grew by {grown} bytes");
         // A slow reader that wakes up gets everything, unharmed.
         let mut late = Client::new(greedy.swap_remove(0));

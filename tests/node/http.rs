@@ -119,7 +119,7 @@ fn slow_clients_are_told_so_and_closed() {
 fn half_open_requests_by_the_thousand_take_bounded_memory() {
     const COUNT: usize = 10_000;
     let server = Node::start(&["--cores", "1", "--memory_size", "64", "--conn_limit", "11000"]);
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     // Short heads are all waited for; of long ones as many as the core may hold, and the others are told.
     for (head_bytes, refused) in [(300, 0..1), (16_000, 1000..COUNT)] {
         let head = format!("PUT /k HTTP/1.1\r\nHost: localhost\r\nX: {}", "x".repeat(head_bytes));
@@ -132,7 +132,7 @@ fn half_open_requests_by_the_thousand_take_bounded_memory() {
             .collect();
         let mut client = server.connect();
         client.ask(GET, "HTTP/1.1 204 No Content\r\n");
-        let grown = server.resident_bytes().saturating_sub(before);
+        let grown = server.data_bytes().saturating_sub(before);
         assert!(grown < 32 << 20, "{grown} bytes for {COUNT} connections with {head_bytes} bytes");
         let is_refused = |stream: &mut TcpStream| {
             stream.set_nonblocking(true).unwrap();

@@ -41,6 +41,11 @@ pub(super) fn claim(config: &Config) {
     _ = ALLOWED_BYTES.set(usize::from(config.options.cores) * limits::CORE_BYTES + ordered_bytes);
 }
 
+/// Whether the process belongs to its node, and not to an embedding program.
+pub(in crate::node) fn is_claimed() -> bool {
+    ALLOWED_BYTES.get().is_some()
+}
+
 impl Heap {
     /// `None` in the process of another program, whose memory says nothing about the node, and without `/proc`.
     pub fn new(arena: &Arc<Arena>) -> Option<Self> {

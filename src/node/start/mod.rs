@@ -13,6 +13,7 @@ pub(super) mod listeners;
 pub mod log_lines;
 pub mod preflight;
 pub mod process;
+pub(super) mod program_pages;
 pub mod signals;
 pub mod supervisor;
 mod takeover;

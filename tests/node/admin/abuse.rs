@@ -111,7 +111,7 @@ fn ten_thousand_half_open_requests_take_bounded_memory() {
     let (server, port) = start(&["--cores", "1", "--conn_limit", "100"]);
     let mut client = client_of(&server);
     get(port, "/metrics");
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     let mut refused = 0;
     let mut longest = Duration::ZERO;
     // In pieces: this test has not as many descriptors as it opens connections.
@@ -132,7 +132,7 @@ fn ten_thousand_half_open_requests_take_bounded_memory() {
             refused += usize::from(told(stream).starts_with("HTTP/1.1 408 "));
         }
     }
-    let grown = server.resident_bytes().saturating_sub(before);
+    let grown = server.data_bytes().saturating_sub(before);
     assert!(grown < 8 << 20, "{grown} bytes");
     assert!(refused > COUNT / 20, "{refused} of {COUNT} were told that they were too slow");
     assert!(longest < BRISK, "somebody waited {longest:?}");
@@ -143,7 +143,7 @@ fn a_body_of_ten_megabytes_is_refused_however_it_is_sent() {
     let (server, port) = start(&["--cores", "1", "--admin_keys"]);
     let mut client = client_of(&server);
     get(port, "/metrics");
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     let head =
         "POST /api/v1/actions/flush HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nConnection: close\r\n";
     let body = format!("{{\"key\":\"{}\"}}", "x".repeat(10 << 20));
@@ -153,7 +153,7 @@ fn a_body_of_ten_megabytes_is_refused_however_it_is_sent() {
         // Who asks has no token: that is looked at before the body is.
         assert_eq!(asking::exchange(port, request.as_bytes()).map(|answer| answer.status), Some(403));
     }
-    assert!(server.resident_bytes().saturating_sub(before) < 4 << 20);
+    assert!(server.data_bytes().saturating_sub(before) < 4 << 20);
     assert_eq!(get(port, "/healthz").status, 200);
     client.ask("get k\r\n", "VALUE k 0 1\r\nx\r\nEND\r\n");
 }
@@ -164,7 +164,7 @@ fn a_thousand_watchers_are_refused_but_for_a_few() {
     let (server, port) = start(&["--cores", "1"]);
     let mut client = client_of(&server);
     get(port, "/metrics");
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     let watch = |_: i32| {
         let mut stream = connect(port);
         let _ = stream.write_all(b"GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n");
@@ -186,7 +186,7 @@ fn a_thousand_watchers_are_refused_but_for_a_few() {
         );
     }
     assert_eq!(served, 16);
-    let grown = server.resident_bytes().saturating_sub(before);
+    let grown = server.data_bytes().saturating_sub(before);
     assert!(grown < 8 << 20 && longest < BRISK, "{grown} bytes, {longest:?}");
     // They keep half of the places; the others are there for everybody.
     assert_eq!(get(port, "/healthz").status, 200);

@@ -204,14 +204,14 @@ fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
         let mut writer = authority.connect(server.port);
         set(&mut writer, "large", &value);
         set(&mut writer, "small", &value[..10_000]);
-        let before_bytes = server.resident_bytes();
+        let before_bytes = server.data_bytes();
         let mut readers: Vec<_> = (0..20).map(|_| authority.open(server.port)).collect();
         let requests = ["get large\r\n".to_string(), "get small\r\n".repeat(1000)];
         for (index, reader) in readers.iter_mut().enumerate() {
             reader.ask(&requests[index % 2], "VALUE ");
         }
         writer.ask("mn\r\n", "MN\r\n");
-        let grown_bytes = server.resident_bytes().saturating_sub(before_bytes);
+        let grown_bytes = server.data_bytes().saturating_sub(before_bytes);
         assert!(grown_bytes < 24 << 20, "{engine}: {grown_bytes} bytes for 220 MB of answers");
         readers[0].expect(&found("large", &value)[6..]);
         readers[1].expect(&found("small", &value[..10_000]).repeat(1000)[6..]);

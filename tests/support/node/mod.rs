@@ -175,6 +175,11 @@ impl Node {
         self.status_bytes("VmRSS:")
     }
 
+    /// The part of it that is not code, which a node maps as it runs it.
+    pub fn data_bytes(&self) -> usize {
+        self.status_bytes("RssAnon:") + self.status_bytes("RssShmem:")
+    }
+
     /// The part of it that is code.
     pub fn code_bytes(&self) -> usize {
         self.status_bytes("RssFile:")

@@ -132,7 +132,7 @@ fn watched_keys_are_bounded() {
 fn a_look_at_a_long_string_leaves_no_memory_behind() {
     let server = Node::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "64m"]);
     server.connect().ask(format!("set long 0 0 {}\r\n{}\r\n", 40 << 20, "v".repeat(40 << 20)), "STORED\r\n");
-    let before = server.resident_bytes();
+    let before = server.data_bytes();
     assert_eq!(Redis::connect(&server.address().to_string()).ask("TYPE long"), "string");
-    until(|| server.resident_bytes() < before + (20 << 20));
+    until(|| server.data_bytes() < before + (20 << 20));
 }
