@@ -202,3 +202,26 @@ fn an_mget_of_long_cold_values_reads_only_as_far_as_its_client() {
         assert!(client.answer() == [value.as_str(); 200].join(" "));
     }
 }
+
+/// Symptom: a transaction or script on 300 MB of cold values took as much memory. Cause: the thread borrowed all its keys at once.
+#[test]
+#[ignore = "slow"]
+fn a_request_on_several_cores_copies_no_more_cold_values_than_a_reply_may_have() {
+    let node = FlashNode::start("-m 32 --database 0=keep --flash_compression lz4");
+    let (mut client, value) = (connect(&node.server), "x".repeat(500_000));
+    (0..400).for_each(|key| assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), "OK"));
+    let script = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('APPEND', key, 'y') end return n";
+    let mut append = |count: usize| {
+        let keys: Vec<String> = (0..count).map(|key| format!("k{key}")).collect();
+        let head = ["EVAL", script, &count.to_string()];
+        client.call(&head.into_iter().chain(keys.iter().map(String::as_str)).collect::<Vec<_>>())
+    };
+    let before = node.count("hits");
+    assert!(append(400).contains("OOM this request reads more values from --flash"));
+    assert!(node.count("hits") - before < 160);
+    // The refusal has changed nothing, and left no key locked.
+    assert_eq!(append(100), (100 * 500_001).to_string());
+    let lengths = pipeline(0..400, |key| format!("GETRANGE k{key} 0 0"));
+    assert!(client.ask(&format!("MULTI; {lengths}; EXEC")).contains("OOM this request"));
+    assert_eq!(client.ask("STRLEN k99; STRLEN k100"), "500001; 500000");
+}

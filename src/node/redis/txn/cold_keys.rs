@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::{Transactions, engines};
 use crate::call::batch::{self, Batch};
-use crate::call::images::{Saved, Value};
+use crate::call::images::{Form, Saved, Value};
 use crate::call::words::with_words;
 use crate::engine::Engine;
 use crate::engine::flash::{self, CopyNeed, Fetch};
@@ -52,6 +52,13 @@ impl Loan {
             Err(_) => (None, Some(flash::UNREADABLE)),
         };
         Self { value, failure, is_valueless, saved: engine.saved_as(&key.name, key.database) }
+    }
+
+    fn bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, |value| match &value.form {
+            Form::Packed(bytes) => bytes.len(),
+            Form::Large(large) => large.footprint_bytes(),
+        })
     }
 }
 
@@ -115,16 +122,20 @@ fn wake(transactions: &Transactions, cores: impl Iterator<Item = usize>) -> bool
     !cores.is_empty()
 }
 
-/// Asks again for the values that have not come, until none has come for `PATIENCE`. `loans` are those of `keys`, in their order.
+/// Asks again for the values that have not come, until none has come for `PATIENCE`, or their copies exceed the bound of a reply. A
+/// question brings at most the read buffers of the cores. `loans` are those of `keys`, in their order.
 pub(super) fn complete(
     transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
     loans: &mut [Loan],
     moment: Option<Timestamp>,
 ) {
-    let (mut progress_at, mut count_before) = (Instant::now(), usize::MAX);
+    let (mut progress_at, mut count_before, mut read_bytes) = (Instant::now(), usize::MAX, 0);
     loop {
         let mut waiting: Vec<_> = keys.iter().zip(&mut *loans).filter(|(_, loan)| loan.failure == Some(flash::SLOW)).collect();
+        if read_bytes > transactions.answer_bytes_max {
+            return waiting.into_iter().for_each(|(_, loan)| loan.failure = Some(TOO_MUCH));
+        }
         if std::mem::replace(&mut count_before, waiting.len()) > waiting.len() {
             progress_at = Instant::now();
         }
@@ -138,6 +149,7 @@ pub(super) fn complete(
         });
         for ((_, loan), polled) in waiting.iter_mut().zip(polled) {
             **loan = polled.unwrap_or(Loan { failure: Some(flash::UNREADABLE), ..Loan::default() });
+            read_bytes += loan.bytes();
         }
     }
 }
@@ -158,6 +170,8 @@ pub(super) fn needed_in_copies(transactions: &Transactions, batch: &Batch) -> Op
     Some(needs)
 }
 
+const TOO_MUCH: &str =
+    "OOM this request reads more values from --flash than the memory allows; name fewer keys, or give them one hash tag";
 /// The time between two questions for a value: about that of a read.
 pub(super) const PAUSE: Duration = Duration::from_micros(100);
 /// The longest such time. The read table holds a value for longer.
