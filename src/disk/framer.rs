@@ -74,6 +74,15 @@ impl Framer {
         self.queue.len() < DISK_QUEUED_FRAMES_MAX && self.queued_bytes < DISK_QUEUED_FRAMES_MAX * self.frame_bytes
     }
 
+    /// The memory of the queued frames beyond their usual number. One turn may append any number of them.
+    pub fn excess_bytes(&self) -> usize {
+        let frames = self.queue.iter().filter_map(|queued| match queued {
+            Queued::Frame(frame) => Some(frame.blocks.len()),
+            Queued::Body(..) => None,
+        });
+        frames.sum::<usize>().saturating_sub(DISK_QUEUED_FRAMES_MAX * self.frame_bytes)
+    }
+
     pub fn pending_bytes(&self) -> usize {
         self.queued_bytes + self.open.len() - HEADER_BYTES
     }

@@ -264,6 +264,12 @@ impl Log {
         self.framer.has_room()
     }
 
+    /// The memory for unwritten records beyond its usual bound, in bytes.
+    #[inline]
+    pub(crate) fn excess_bytes(&self) -> usize {
+        if self.has_buffer() { 0 } else { self.framer.excess_bytes() }
+    }
+
     /// The reason to refuse writes. A lack of space is a reason only when cleaning cannot help.
     pub fn trouble(&self) -> Option<&Trouble> {
         let of_stock =

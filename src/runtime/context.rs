@@ -286,14 +286,8 @@ impl Context {
     pub fn charge_held(&mut self) {
         let for_nodes = self.shard.cluster.as_ref().map_or(0, |cluster| cluster.held_bytes());
         let beyond = (self.held_bytes.get() + for_nodes + self.mesh.held_bytes).saturating_sub(limits::HELD_BYTES_FREE);
-        let beyond = if beyond > 0 { beyond.saturating_sub(self.arena.running_bytes()) } else { 0 };
-        let wanted = beyond.next_multiple_of(limits::HELD_BYTES_STEP);
-        if wanted > self.charged_bytes {
-            self.arena.charge_used(wanted - self.charged_bytes);
-        } else if wanted < self.charged_bytes {
-            self.arena.discharge(self.charged_bytes - wanted);
-        }
-        self.charged_bytes = wanted;
+        self.shard.engine.charge_buffers(&mut self.mesh.charge, beyond);
+        self.charged_bytes = self.mesh.charge.bytes();
     }
 
     /// The error of a command that has been `Busy` for as long as it may.

@@ -17,7 +17,7 @@ pub(crate) fn command_of_stats(words: &[u8]) -> Option<&'static str> {
             b"" | b"settings" | b"items" | b"slabs" | b"sizes" | b"extstore" | b"shards" | b"storage" | b"jobs" | b"ordered",
             _,
         ]
-        | [b"ring" | b"transfer" | b"peers" | b"handoff" | b"where" | b"upstream" | b"flash", _] => Some("info"),
+        | [b"ring" | b"transfer" | b"peers" | b"handoff" | b"where" | b"upstream" | b"flash" | b"memory", _] => Some("info"),
         _ => None,
     }
 }

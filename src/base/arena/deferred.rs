@@ -11,9 +11,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use super::Arena;
+use super::{Arena, Charge, Purpose};
 use crate::limits::{ANSWER_PIECE_BYTES, ANSWERS_HELD_BYTES_MIN};
 
 /// Writes a long answer.
@@ -42,14 +41,14 @@ pub(crate) struct Deferred {
     /// `None` once it was given up.
     source: Option<Box<dyn Source>>,
     arena: Arc<Arena>,
-    charged_bytes: usize,
+    charge: Charge,
     /// No piece was asked for since the last review.
     is_stalled: bool,
 }
 
 impl Deferred {
     pub(super) fn new(arena: &Arc<Arena>, source: Option<Box<dyn Source>>) -> Self {
-        let mut deferred = Self { source, arena: arena.clone(), charged_bytes: 0, is_stalled: false };
+        let mut deferred = Self { source, arena: arena.clone(), charge: Charge::new(Purpose::LongReplies), is_stalled: false };
         deferred.charge();
         deferred
     }
@@ -74,8 +73,8 @@ impl Deferred {
     /// other answers hold more than their bound.
     pub(crate) fn review(&mut self) {
         self.charge();
-        let is_heavy = self.charged_bytes > HEAVY_BYTES;
-        if std::mem::replace(&mut self.is_stalled, true) && is_heavy && !has_room(&self.arena, self.charged_bytes) {
+        let is_heavy = self.charge.bytes() > HEAVY_BYTES;
+        if std::mem::replace(&mut self.is_stalled, true) && is_heavy && !has_room(&self.arena, self.charge.bytes()) {
             self.give_up();
         }
     }
@@ -92,20 +91,7 @@ impl Deferred {
 
     fn charge(&mut self) {
         let held = self.source.as_ref().map_or(0, |source| size_of::<Self>() + source.held_bytes());
-        let before = std::mem::replace(&mut self.charged_bytes, held);
-        if held > before {
-            self.arena.answers_bytes.fetch_add(held - before, Relaxed);
-            self.arena.charge_used(held - before);
-        } else {
-            self.arena.answers_bytes.fetch_sub(before - held, Relaxed);
-            self.arena.discharge(before - held);
-        }
-    }
-}
-
-impl Drop for Deferred {
-    fn drop(&mut self) {
-        self.give_up();
+        self.charge.resize(&self.arena, held);
     }
 }
 

@@ -39,7 +39,8 @@ mod tail;
 
 pub(crate) use blocks::Blocks;
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
-pub(crate) use charge::Charge;
+use charge::Charges;
+pub(crate) use charge::{Charge, Purpose};
 pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};
 use pool::Pool;
@@ -70,7 +71,7 @@ pub struct Arena {
     queue_clock: Padded<AtomicU64>,
     /// By core, the rank of its next victim under a volatile policy.
     victim_ranks: Box<[AtomicU64]>,
-    answers_bytes: AtomicUsize,
+    charges: Padded<Charges>,
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
@@ -121,7 +122,7 @@ impl Arena {
             lap_fronts: Padded::default(),
             queue_clock: Padded::default(),
             victim_ranks: (0..cores).map(|_| AtomicU64::new(u64::MAX)).collect(),
-            answers_bytes: AtomicUsize::new(0),
+            charges: Padded::default(),
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
             credit_bytes: AtomicUsize::new(0),
@@ -262,7 +263,7 @@ impl Arena {
 
     /// Memory that deferred answers keep alive, in bytes; 0 only while there are none.
     pub(crate) fn answers_bytes(&self) -> usize {
-        self.answers_bytes.load(Ordering::Relaxed)
+        self.charged_for(Purpose::LongReplies)
     }
 
     /// Requests and output that all cores hold for their connections, in bytes; each core charges its part itself.
@@ -277,7 +278,7 @@ impl Arena {
 
     /// Bytes that are reserved for long requests, whether they are charged or not.
     pub(crate) fn reserved_bytes(&self) -> usize {
-        self.reserved.uncharged_bytes.load(Ordering::Relaxed) + self.reserved.charged_bytes.load(Ordering::Relaxed)
+        self.reserved.uncharged_bytes.load(Ordering::Relaxed) + self.charged_for(Purpose::LongRequests)
     }
 
     /// Reserved bytes of the long requests that are being executed. Their copies need no second charge.

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use super::Arena;
+use super::{Arena, Charge, Purpose};
 
 /// The memory of one request. Dropping it gives the memory back.
 pub(crate) struct Reservation {
     arena: Arc<Arena>,
     uncharged_bytes: usize,
-    charged_bytes: usize,
+    charge: Charge,
     /// This reservation's part of `Reserved::running_bytes`.
     running_bytes: usize,
 }
@@ -27,7 +27,6 @@ pub(crate) struct Reservation {
 #[derive(Default)]
 pub(super) struct Reserved {
     pub uncharged_bytes: AtomicUsize,
-    pub charged_bytes: AtomicUsize,
     /// The reservations whose copies may exist now.
     pub running_bytes: AtomicUsize,
     /// The node has a disk log, which copies stored values again.
@@ -48,7 +47,7 @@ impl Reservation {
     pub const LOG_COPIES_COUNT: usize = 2;
 
     pub fn new(arena: &Arc<Arena>) -> Self {
-        Self { arena: arena.clone(), uncharged_bytes: 0, charged_bytes: 0, running_bytes: 0 }
+        Self { arena: arena.clone(), uncharged_bytes: 0, charge: Charge::new(Purpose::LongRequests), running_bytes: 0 }
     }
 
     /// The most memory that all reservations together are charged: three quarters of it.
@@ -67,26 +66,27 @@ impl Reservation {
 
     /// Works like `grow`, but is charged at most `charged_bytes_max`.
     pub fn grow_within(&mut self, bytes: usize, charged_bytes_max: usize) -> Result<(), Shortage> {
-        let Self { arena, uncharged_bytes, charged_bytes, .. } = self;
+        let Self { arena, uncharged_bytes, charge, .. } = self;
         let reserved = &arena.reserved;
-        let missing_bytes = bytes.saturating_sub(*uncharged_bytes + *charged_bytes);
+        let missing_bytes = bytes.saturating_sub(*uncharged_bytes + charge.bytes());
         let with_missing = |total: usize| (total + missing_bytes).min(UNCHARGED_BYTES_MAX);
         let (Ok(before) | Err(before)) = reserved.uncharged_bytes.fetch_update(Relaxed, Relaxed, |all| Some(with_missing(all)));
         let taken_bytes = with_missing(before) - before;
-        let more_bytes = (missing_bytes - taken_bytes).min(charged_bytes_max.saturating_sub(*charged_bytes));
-        if let Err(shortage) = charge(arena, more_bytes, Self::charged_bytes_max(arena)) {
+        let more_bytes = (missing_bytes - taken_bytes).min(charged_bytes_max.saturating_sub(charge.bytes()));
+        if more_bytes > 0
+            && let Err(shortage) = charge.try_grow(arena, more_bytes, Self::charged_bytes_max(arena))
+        {
             reserved.uncharged_bytes.fetch_sub(taken_bytes, Relaxed);
             return Err(shortage);
         }
         *uncharged_bytes += taken_bytes;
-        *charged_bytes += more_bytes;
         Ok(())
     }
 
     /// Prepares the request's execution. The engine charges a stored value itself, so up to `stored_bytes` are given back for it.
     pub fn run(&mut self, stored_bytes: usize) {
-        self.discharge(stored_bytes.min(self.charged_bytes));
-        self.set_running(self.uncharged_bytes + self.charged_bytes);
+        self.charge.resize(&self.arena, self.charge.bytes().saturating_sub(stored_bytes));
+        self.set_running(self.uncharged_bytes + self.charge.bytes());
     }
 
     /// Notes that the request goes on arriving, so that it has no copies yet.
@@ -96,13 +96,7 @@ impl Reservation {
 
     /// Whether it has no memory.
     pub fn is_empty(&self) -> bool {
-        self.uncharged_bytes + self.charged_bytes == 0
-    }
-
-    fn discharge(&mut self, bytes: usize) {
-        self.charged_bytes -= bytes;
-        self.arena.reserved.charged_bytes.fetch_sub(bytes, Relaxed);
-        self.arena.discharge(bytes);
+        self.uncharged_bytes + self.charge.bytes() == 0
     }
 
     fn set_running(&mut self, bytes: usize) {
@@ -114,24 +108,8 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.set_running(0);
-        self.discharge(self.charged_bytes);
         self.arena.reserved.uncharged_bytes.fetch_sub(self.uncharged_bytes, Relaxed);
     }
-}
-
-/// Charges `bytes` for a reservation, if all reservations stay within `all_bytes_max`.
-fn charge(arena: &Arena, bytes: usize, all_bytes_max: usize) -> Result<(), Shortage> {
-    if bytes == 0 {
-        return Ok(());
-    }
-    let all_bytes = &arena.reserved.charged_bytes;
-    let with_bytes = |all: usize| Some(all + bytes).filter(|all| *all <= all_bytes_max);
-    all_bytes.fetch_update(Relaxed, Relaxed, with_bytes).map_err(|_| Shortage::Requests)?;
-    if !arena.charge(bytes) {
-        all_bytes.fetch_sub(bytes, Relaxed);
-        return Err(Shortage::Memory(bytes));
-    }
-    Ok(())
 }
 
 /// The bytes by which a node's reservations may exceed its memory. They let a full node serve a long command that stores nothing.

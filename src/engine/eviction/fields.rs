@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::arena::{Arena, Charge};
+use crate::arena::{Arena, Charge, Purpose};
 use crate::call::field_expiry::{Deadlines, FieldExpiry};
 use crate::call::{Content, Deadline, Keys as _, Kind, New};
 use crate::command::Value;
@@ -28,13 +28,23 @@ use crate::limits;
 use crate::time::{Expiry, Timestamp};
 
 /// The hashes of one shard that have a field with a deadline.
-#[derive(Default)]
 pub(in crate::engine) struct Schedule {
     by_time: BTreeSet<Due>,
     /// The time of each entry of `by_time`, by its hash.
     by_hash: BTreeMap<u64, u64>,
     charge: Charge,
     purged_at: Timestamp,
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Self {
+            by_time: BTreeSet::default(),
+            by_hash: BTreeMap::default(),
+            charge: Charge::new(Purpose::FieldExpiries),
+            purged_at: Timestamp::default(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

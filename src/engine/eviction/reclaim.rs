@@ -29,7 +29,7 @@ use std::sync::Arc;
 use super::noeviction::SPILLING;
 use super::volatile::Urgency;
 use super::{Reason, Supply};
-use crate::arena::PAGE_BYTES;
+use crate::arena::{Charge, PAGE_BYTES};
 use crate::call::{Fault, flag};
 use crate::command::{Call, Error, Replica, Value};
 use crate::engine::Engine;
@@ -138,6 +138,13 @@ impl Engine {
             self.arena.charge_used(bytes);
         }
         Ok(())
+    }
+
+    /// Charges buffers in steps, without the copies for which running requests have reserved memory.
+    #[inline]
+    pub(crate) fn charge_buffers(&self, charge: &mut Charge, bytes: usize) {
+        let unreserved_bytes = if bytes > 0 { bytes.saturating_sub(self.arena.running_bytes()) } else { 0 };
+        charge.resize(&self.arena, unreserved_bytes.next_multiple_of(limits::HELD_BYTES_STEP));
     }
 
     /// Makes sure that the index can take a new key, on an engine where some items cannot, or need not, be evicted for it.

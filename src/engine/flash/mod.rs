@@ -37,7 +37,7 @@
 use std::sync::Arc;
 
 use super::Engine;
-use crate::arena::{Arena, Charge};
+use crate::arena::{Arena, Charge, Purpose};
 use crate::key::{Key, database_of};
 pub(crate) use crate::resp::errors::{FLASH_SLOW as SLOW, FLASH_UNREADABLE as UNREADABLE, FLASH_UNWRITABLE as UNWRITABLE};
 use crate::time::Timestamp;
@@ -177,7 +177,7 @@ impl Engine {
             deferral: Deferral::default(),
             unwritten: Vec::new(),
             is_blocking: false,
-            charge: Charge::default(),
+            charge: Charge::new(Purpose::Flash),
             budget_bytes: 0,
             arena: self.arena.clone(),
             statistics: Statistics::default(),

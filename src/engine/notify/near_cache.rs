@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-use crate::arena::Charge;
+use crate::arena::{Charge, Purpose};
 use crate::engine::Engine;
 use crate::engine::store::segment::Location;
 use crate::key::Key;
@@ -138,7 +138,6 @@ pub(crate) struct Change {
 }
 
 /// The keys of one engine that have readers.
-#[derive(Default)]
 pub(in crate::engine) struct NearKeys {
     /// Ordered by routing hash, so that the keys of a tag are adjacent.
     keys: BTreeSet<Change>,
@@ -149,6 +148,19 @@ pub(in crate::engine) struct NearKeys {
     /// The changes that the cluster layer has not taken yet: of single keys, or of all keys.
     changes: Vec<Change>,
     have_all_changed: bool,
+}
+
+impl Default for NearKeys {
+    fn default() -> Self {
+        Self {
+            keys: BTreeSet::default(),
+            charge: Charge::new(Purpose::Tracking),
+            forgets: None,
+            own_lease: None,
+            changes: Vec::default(),
+            have_all_changed: false,
+        }
+    }
 }
 
 impl NearKeys {

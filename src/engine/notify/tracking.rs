@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::arena::{Arena, Charge};
+use crate::arena::{Arena, Charge, Purpose};
 use crate::call::Random;
 use crate::call::databases::records::Record;
 use crate::key::{Key, KeyName, database_of};
@@ -40,7 +40,7 @@ pub struct Wanted {
 }
 
 /// The table of tracked keys and their readers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Readers {
     pub wanted: Wanted,
     entries: Vec<TrackedKey>,
@@ -52,6 +52,20 @@ pub(super) struct Readers {
     bytes: usize,
     charge: Charge,
     pub invalidations: Vec<Invalidated>,
+}
+
+impl Default for Readers {
+    fn default() -> Self {
+        Self {
+            wanted: Wanted::default(),
+            entries: Vec::default(),
+            places: HashMap::default(),
+            count: 0,
+            bytes: 0,
+            charge: Charge::new(Purpose::Tracking),
+            invalidations: Vec::default(),
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -119,6 +119,9 @@ impl MemcachedState {
                 upstream_stats::stats(&node.cores.shared.services.upstreams),
                 &node.cores.shared,
             )),
+            "memory" => Response::Stats(
+                node.memory.arena.charges().map(|(name, bytes)| (format!("{name}_bytes"), bytes.to_string())).collect(),
+            ),
             "items" => Response::Stats(stats::items(&node.figures())),
             "slabs" => Response::Stats(stats::slabs(&node.figures(), node.memory.arena.segment_bytes() as u64)),
             "shards" => {

@@ -14,7 +14,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::arena::{Arena, Charge, system_page_bytes};
+use crate::arena::{Arena, Charge, Purpose, system_page_bytes};
 use crate::limits;
 use crate::node::options::Config;
 
@@ -53,7 +53,15 @@ impl Heap {
         let (allowed_bytes, trimmed_bytes) = (*ALLOWED_BYTES.get()?, beside_bytes(arena, 0)?);
         let (allowed_bytes, now) = (allowed_bytes.max(trimmed_bytes), Instant::now());
         let arena = arena.clone();
-        Some(Self { arena, allowed_bytes, peak_bytes: 0, trimmed_bytes, charge: Charge::default(), look_at: now, trim_at: now })
+        Some(Self {
+            arena,
+            allowed_bytes,
+            peak_bytes: 0,
+            trimmed_bytes,
+            charge: Charge::new(Purpose::HeapGaps),
+            look_at: now,
+            trim_at: now,
+        })
     }
 
     /// Trims and charges. It costs a few loads unless collections have shrunk.

@@ -32,6 +32,7 @@ use self::catch_up::CatchUp;
 pub(super) use self::engine_locks::Locks;
 use self::record::{Handover, Reader, Writer};
 pub(crate) use self::visits::{Offers, Visit};
+use crate::arena::{Charge, Purpose};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::key::Key;
@@ -68,6 +69,8 @@ pub struct Mesh {
     pub(super) sequencer: Endpoint,
     /// Memory that this core holds because there are others: copies of their items, parked requests, spare stashes.
     pub(super) held_bytes: usize,
+    /// See `Context::charge_held`.
+    pub(super) charge: Charge,
     catch_up: CatchUp,
     /// Per core.
     announced: Arc<[Announced]>,
@@ -129,6 +132,7 @@ impl Mesh {
                 access,
                 sequencer: Endpoint::new(id, sequencer.clone()),
                 held_bytes: 0,
+                charge: Charge::new(Purpose::Connections),
                 catch_up,
                 announced: announced.clone(),
                 senders: CoreSet::default(),

@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 
 use super::Shard;
+use crate::arena::{Charge, Purpose};
 use crate::command::Value;
 use crate::disk::{Ask, Fault, Log, Position, Record, Syncing, Trouble};
 use crate::engine::{Copier, Entries, Form, Gate, Target, is_planted};
@@ -34,6 +35,8 @@ pub use saver::Saver;
 /// Keeps the changes of one shard in a log.
 pub struct Disk {
     log: Log,
+    /// The log's buffers beyond their usual bound.
+    charge: Charge,
     stage: Stage,
     /// Turns that are not durable yet: their position in the log and in the journal.
     turns: VecDeque<(Position, u64)>,
@@ -86,6 +89,7 @@ impl Disk {
     fn open(shard: &mut Shard, (log, syncing): (Log, Syncing), stage: Stage, entries: Entries) -> Self {
         let mut disk = Self {
             log,
+            charge: Charge::new(Purpose::Log),
             stage,
             turns: VecDeque::new(),
             synced: 0,
@@ -295,6 +299,7 @@ impl Disk {
     fn set_gate(&mut self, shard: &mut Shard, gate: Gate) {
         self.behind_since = (gate == Gate::Behind).then(|| self.behind_since.unwrap_or(self.at));
         shard.engine.set_gate(gate);
+        shard.engine.charge_buffers(&mut self.charge, self.log.excess_bytes());
     }
 
     fn publish_durable(&mut self, shard: &mut Shard) {

@@ -400,3 +400,18 @@ fn a_log_that_was_given_up_brings_no_deleted_item_back() {
     drop(run);
     assert_eq!(site.start(options).say("DBSIZE"), ":0");
 }
+
+#[test]
+#[cfg(feature = "planted_faults")]
+#[ignore = "slow"]
+fn a_log_that_waits_with_many_records_counts_them_against_the_memory() {
+    let site = Site::new();
+    let mut run = site.start("--durability everysec");
+    let log_bytes = |run: &Run| run.server.connect().stat("memory", "log_bytes").parse::<usize>().unwrap();
+    site.switch("hang", true);
+    let script = "for\ti=1,8000\tdo\tredis.call('SET',KEYS[1]..i,string.rep('v',1000))end";
+    assert_eq!(run.say(&format!("EVAL {script} 1 {{tag}}")), "$-1");
+    until(|| log_bytes(&run) > 5 << 20);
+    site.switch("hang", false);
+    until(|| log_bytes(&run) == 0);
+}

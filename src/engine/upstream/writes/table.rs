@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::receipts::{Awaited, Receipt, Receipts, Verdict};
 use super::{Account, Batch, Decision, Mode, Outcome, Policy, REFUSED, Update};
-use crate::arena::{Arena, Charge};
+use crate::arena::{Arena, Charge, Purpose};
 use crate::buffer::Buffer;
 use crate::key::{Key, database_of};
 use crate::limits;
@@ -161,7 +161,7 @@ impl Unsaved {
             clock_ms: 0,
             now: Timestamp::default(),
             serial: 0,
-            charge: Charge::default(),
+            charge: Charge::new(Purpose::Upstream),
             arena,
             cores,
         }

@@ -225,7 +225,7 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
     let held: usize = figures.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
     let scripts = &figures.node.cores.shared.services.scripts;
     let machine = physical_memory_bytes() as u64;
-    lines([
+    let mut all = lines([
         ("used_memory", used.to_string()),
         ("used_memory_human", human(used)),
         ("used_memory_rss", resident.to_string()),
@@ -249,7 +249,9 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("mem_clients_normal", held.to_string()),
         ("mem_allocator", "pbcache".into()),
         ("lazyfree_pending_objects", "0".into()),
-    ])
+    ]);
+    all.extend(figures.node.memory.arena.charges().map(|(name, bytes)| (format!("mem_charged_{name}"), bytes.to_string())));
+    all
 }
 
 fn stats(figures: &Figures<'_>) -> Lines {
