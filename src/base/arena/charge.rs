@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Arena, Shortage};
+use crate::sync::Padded;
 
 /// The use of charged memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +42,8 @@ impl Purpose {
     ];
 }
 
-/// The sums of a node's charges, by purpose.
-pub(super) type Charges = [AtomicUsize; Purpose::ALL.len()];
+/// The sums of a node's charges, by purpose. Each turn reads that of long replies, while others change with requests.
+pub(super) type Charges = [Padded<AtomicUsize>; Purpose::ALL.len()];
 
 /// Memory that counts against the limit. Dropping it gives the memory back.
 pub(crate) struct Charge {

@@ -71,7 +71,7 @@ pub struct Arena {
     queue_clock: Padded<AtomicU64>,
     /// By core, the rank of its next victim under a volatile policy.
     victim_ranks: Box<[AtomicU64]>,
-    charges: Padded<Charges>,
+    charges: Charges,
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
@@ -122,7 +122,7 @@ impl Arena {
             lap_fronts: Padded::default(),
             queue_clock: Padded::default(),
             victim_ranks: (0..cores).map(|_| AtomicU64::new(u64::MAX)).collect(),
-            charges: Padded::default(),
+            charges: Charges::default(),
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
             credit_bytes: AtomicUsize::new(0),
