@@ -90,7 +90,7 @@ impl Scope {
     pub(crate) fn is_possible(&self) -> bool {
         match *self {
             Self::Key(ref part) => (1..=KEY_BYTES_MAX).contains(&part.len()) && !part.contains(char::is_control),
-            Self::Database(place) => pins::is_pinned(place) || (TOGETHER + 1..TOGETHER + DATABASES_MAX).contains(&place),
+            Self::Database(place) => pins::is_pinned(place) || (TOGETHER..TOGETHER + DATABASES_MAX).contains(&place),
             Self::Partitions(first, last) => first <= last && u32::from(last) < PARTITIONS_COUNT,
         }
     }

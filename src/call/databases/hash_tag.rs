@@ -13,7 +13,7 @@ use super::ordered::OrderedKeys;
 use super::pins;
 use crate::call::scripts::Step;
 use crate::call::{Spec, batch, movable};
-use crate::key::{routing_hash, routing_part};
+use crate::key::{TOGETHER, routing_hash, routing_part};
 
 /// The database and the routing hash that the ordered keys of a request share.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,13 @@ impl Home {
     /// Returns the home of a name in the database with the id `place`, or `None` if the key is not ordered.
     #[inline]
     pub fn of(keys: &OrderedKeys, place: u8, name: &[u8]) -> Option<Self> {
-        keys.place_of(place, name).map(|own| Self { place: own, hash: routing_hash(name), is_prefixed: own != place })
+        keys.place_of(place, name).map(|own| Self { place: own, hash: Self::hash_of(own, name), is_prefixed: own != place })
+    }
+
+    /// The hash that chooses the Raft group of a name. A database that is `together` is one hash tag.
+    #[inline]
+    pub fn hash_of(place: u8, name: &[u8]) -> u64 {
+        if place >= TOGETHER { routing_hash(&[place]) } else { routing_hash(name) }
     }
 }
 
@@ -74,7 +80,7 @@ impl<'k> Homes<'k> {
 
     fn add_pattern(&mut self, place: u8, pattern: &[u8]) {
         let start = pattern.split(|byte| *byte == b'*').next().unwrap_or_default();
-        if has_tag(start) {
+        if has_tag(start) || (place >= TOGETHER && self.keys.has(place)) {
             self.add_key(place, start);
         } else if self.keys.has(place) || (place == 0 && prefix_overlapping(self.keys, start).is_some()) {
             self.refusal = Some(PATTERN);
@@ -121,7 +127,7 @@ pub(crate) fn prefix_overlapping<'k>(keys: &'k OrderedKeys, start: &[u8]) -> Opt
 /// Whether a name in the database with the id `place` can be ordered.
 #[inline]
 pub(crate) fn may_be_ordered(keys: &OrderedKeys, place: u8) -> bool {
-    if place == 0 { !keys.prefixes().is_empty() } else { keys.has(place) }
+    keys.has(place) || (place == 0 && !keys.prefixes().is_empty())
 }
 
 /// Clients know the beginning of this error from Redis Cluster.

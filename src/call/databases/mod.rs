@@ -102,12 +102,11 @@ impl Databases {
         }
     }
 
-    /// Creates a map in which these numbers have these properties. The numbers must be below `limits::DATABASES_MAX`, and
-    /// database 0 must not be `together`.
+    /// Creates a map in which these numbers have these properties. The numbers must be below `limits::DATABASES_MAX`.
     pub fn with(properties: impl IntoIterator<Item = (u8, Properties)>) -> Self {
         let mut databases = Self::new();
         for (number, Properties { is_together, is_kept }) in properties {
-            assert!(number < DATABASES_MAX && (number > 0 || !is_together));
+            assert!(number < DATABASES_MAX);
             let place = if is_together { TOGETHER + number } else { number };
             databases.places[usize::from(number)] = AtomicU8::new(place);
             databases.kept[usize::from(place)] = is_kept;
@@ -142,7 +141,9 @@ impl Databases {
 
     /// Whether a number must keep its id, because pins, prefixes or Raft groups name it. Ordered prefixes apply to the id 0.
     pub(crate) fn is_bound(&self, number: u8) -> bool {
-        self.is_pinned(number) || self.ordered.has(number) || (number == 0 && !self.ordered.prefixes().is_empty())
+        self.is_pinned(number)
+            || self.ordered.has(self.place_of(number))
+            || (number == 0 && !self.ordered.prefixes().is_empty())
     }
 
     /// Returns each number that SWAPDB has mapped to another database's id, with that id.
@@ -215,6 +216,12 @@ impl Databases {
     /// Returns the id of the database with this number.
     pub fn place_of(&self, number: u8) -> u8 {
         self.places[usize::from(number)].load(Relaxed)
+    }
+
+    /// Whether Redis clients can select the database with this id. With `--database 0=together`, only other clients use the id 0.
+    #[inline]
+    pub(crate) fn has_number(&self, place: u8) -> bool {
+        place != 0 || self.place_of(0) < TOGETHER
     }
 
     /// Returns the number by which clients know the database with this id.

@@ -8,24 +8,36 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::key;
+use crate::key::{self, TOGETHER};
 
-/// The ordered databases of a node. The id of each always equals its number.
+/// The ordered databases of a node. The id of each always equals its number, above `TOGETHER` if its keys share one Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OrderedKeys {
     /// One bit for each database number.
     numbers: u128,
+    /// Those of them that are also `together`.
+    together: u128,
     prefixes: Vec<String>,
     /// `--ordered_copies`.
     pub copies: u8,
 }
 
 impl OrderedKeys {
-    pub const NONE: Self = Self { numbers: 0, prefixes: Vec::new(), copies: 0 };
+    pub const NONE: Self = Self { numbers: 0, together: 0, prefixes: Vec::new(), copies: 0 };
 
-    /// The numbers must be at least 1 and below `limits::DATABASES_MAX`.
+    /// The numbers must be below `limits::DATABASES_MAX`.
     pub fn new(numbers: &BTreeSet<u8>, prefixes: BTreeSet<String>, copies: u8) -> Self {
-        Self { numbers: numbers.iter().map(|number| 1 << number).sum(), prefixes: prefixes.into_iter().collect(), copies }
+        Self {
+            numbers: numbers.iter().map(|number| 1 << number).sum(),
+            together: 0,
+            prefixes: prefixes.into_iter().collect(),
+            copies,
+        }
+    }
+
+    /// Notes the numbers of the databases that are `together`, whether they are ordered or not.
+    pub fn with_together(self, numbers: impl Iterator<Item = u8>) -> Self {
+        Self { together: numbers.fold(0, |bits, number| bits | 1 << number) & self.numbers, ..self }
     }
 
     #[inline]
@@ -36,11 +48,17 @@ impl OrderedKeys {
     /// Whether the database with this id is ordered.
     #[inline]
     pub fn has(&self, place: u8) -> bool {
-        self.numbers.checked_shr(place.into()).is_some_and(|bits| bits & 1 != 0)
+        let bits = if place >= TOGETHER { self.together } else { self.numbers & !self.together };
+        bits >> (place % TOGETHER) & 1 != 0
     }
 
     pub fn numbers(&self) -> impl Iterator<Item = u8> {
-        (0..128).filter(|number| self.has(*number))
+        (0..TOGETHER).filter(|number| self.numbers >> number & 1 != 0)
+    }
+
+    /// The numbers of those that are `together`.
+    pub fn together(&self) -> impl Iterator<Item = u8> {
+        self.numbers().filter(|number| self.has(TOGETHER + number))
     }
 
     pub fn prefixes(&self) -> &[String] {
@@ -51,9 +69,15 @@ impl OrderedKeys {
     /// of the name or of its hash tag decides.
     #[inline]
     pub fn place_of(&self, place: u8, name: &[u8]) -> Option<u8> {
-        if place != 0 {
+        if place != 0 || self.has(0) {
             return self.has(place).then_some(place);
         }
+        self.by_prefix(name).map(|number| if self.has(number) { number } else { TOGETHER + number })
+    }
+
+    /// The number of the database into which a prefix leads this name.
+    #[inline]
+    pub fn by_prefix(&self, name: &[u8]) -> Option<u8> {
         let has_prefix = |text: &[u8]| self.prefixes.iter().any(|prefix| text.starts_with(prefix.as_bytes()));
         let is_ordered = !self.prefixes.is_empty() && (has_prefix(name) || has_prefix(key::routing_part(name)));
         is_ordered.then(|| self.numbers.trailing_zeros() as u8)

@@ -148,7 +148,9 @@ impl Listeners {
     pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8], numbers: &Databases) {
         if self.wants_class(class) && !crate::key::losers::is_key(key) {
             let (place, key) = database_of(key);
-            self.events.push(Event { class, name, database: numbers.number_of(place), key: key.into() });
+            if numbers.has_number(place) {
+                self.events.push(Event { class, name, database: numbers.number_of(place), key: key.into() });
+            }
         }
     }
 

@@ -14,12 +14,12 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::loading::{self, CoreLoad};
-use super::state::{Layout, Membership, State};
-use super::{Keeper, MemoryFile, Stage, folder, logging, snapshots, tier};
+use super::state::{Layout, Membership, ORDERED_FOLDER, State};
+use super::{Keeper, MemoryFile, Stage, folder, logging, snapshots, tier, voter};
 use crate::call::databases::Databases;
 use crate::disk::{Log, Trouble};
 use crate::membership::table;
-use crate::node::options::{Config, DiskOptions, Durability};
+use crate::node::options::{Config, Durability};
 use crate::node::ring::{self, RingPlan};
 use crate::runtime::core::Core;
 use crate::shard::Disk;
@@ -39,14 +39,14 @@ pub fn check(config: &Config) -> Result<(), String> {
             folder::check_owner(path, &state, &node, &options.cluster_name)?;
         }
     }
-    check_mode(path, &state, disk)
+    check_mode(path, &state, config)
 }
 
 /// Decides whether the node keeps a log.
 pub(super) fn choose_mode(keeper: &mut Keeper) -> Result<(), String> {
     keeper.logging.is_on = keeper.config.disk.durability.has_log();
     let Some(folder) = &keeper.folder else { return Ok(()) };
-    check_mode(&folder.path, &folder.state, &keeper.config.disk)?;
+    check_mode(&folder.path, &folder.state, &keeper.config)?;
     if let Some(fsync) = folder.state.log.as_ref().and_then(|log| log.ordered).filter(|_| !keeper.logging.is_on) {
         log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
         (keeper.logging.is_on, keeper.handle.published.node().settings.fsync) = (true, fsync);
@@ -203,8 +203,14 @@ fn create_log(keeper: &mut Keeper, stage: &Stage, former_cores: Option<u16>) -> 
 }
 
 /// Refuses options with which the folder's items would be ignored.
-fn check_mode(path: &Path, state: &State, disk: &DiskOptions) -> Result<(), String> {
-    let place = path.display();
+fn check_mode(path: &Path, state: &State, config: &Config) -> Result<(), String> {
+    let (place, disk) = (path.display(), &config.disk);
+    let had_ordered = || path.join(voter::MARK_NAME).exists() || path.join(ORDERED_FOLDER).join(voter::FILE_NAME).exists();
+    if config.ordered.keys.numbers().next() == Some(0) && state.has_items() && !had_ordered() {
+        return Err(format!(
+            "--data_dir {place} holds items, which an ordered database 0 would hide; move them to another folder with `pbcache export` and `pbcache import`."
+        ));
+    }
     super::state::check_placement(state.placement()).map_err(|fault| format!("--data_dir {place} {fault}."))?;
     if disk.memory_file.is_some() && state.has_items() {
         return Err(format!(

@@ -30,6 +30,9 @@ pub struct Owner {
     /// Frames of the log.
     #[serde(default)]
     pub end: u64,
+    /// The numbers of the ordered databases that are `together`. Their keys have other names and groups, so older releases must refuse.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub together: Vec<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     checksum: Option<u64>,
 }
@@ -94,5 +97,13 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(Owner::decode(&flipped), None, "{bit}");
         }
+    }
+
+    #[test]
+    fn the_file_of_databases_that_are_together_keeps_its_bytes() {
+        let owner = Owner { together: vec![0, 3], ..Owner::new(7, "a", None) };
+        let fields = r#"{"voter":7,"node":"a","membership":null,"end":0,"together":[0,3]"#;
+        let bytes = format!(r#"{fields},"checksum":{}}}"#, xxh3_64(format!("{fields}}}").as_bytes())).into_bytes();
+        assert_eq!((owner.encode().unwrap(), Owner::decode(&bytes)), (bytes, Some(owner)));
     }
 }

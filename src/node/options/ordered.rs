@@ -39,35 +39,45 @@ impl OrderedOptions {
             };
         }
         let copies = [1, 3, 5][values.number("ordered_copies") as usize];
+        let together = options.properties.iter().filter(|(_, how)| how.is_together).map(|(number, _)| *number);
+        let keys = OrderedKeys::new(&numbers, prefixes(values, pinned)?, copies).with_together(together);
+        if keys.has(0) && (pinned.has_prefixes() || !keys.prefixes().is_empty()) {
+            let sentence =
+                "option --database 0=ordered takes the keys of all prefixes too; remove those, or give 0=together,ordered.";
+            return conflict(&["database"], sentence.into());
+        }
         Ok(Self {
-            keys: OrderedKeys::new(&numbers, prefixes(values, pinned)?, copies),
+            keys,
             memory_bytes: (values.number("ordered_memory") as usize) << 20,
             wishes: Wishes { may_be_stale: values.number("ordered_reads") == 1, is_hasty: values.number("ordered_ack") == 1 },
         })
     }
 }
 
+/// A word of `--database`, with the number that it belongs to.
+pub(super) struct Word<'a> {
+    pub number: u8,
+    pub how: &'a str,
+}
+
+pub(super) fn words<'a>(values: &'a Values<'_>) -> impl Iterator<Item = Word<'a>> {
+    values.list("database").into_iter().scan(0, |number, mut how| {
+        if let Some((Ok(given), rest)) = how.split_once('=').map(|(number, rest)| (number.parse::<u8>(), rest)) {
+            (*number, how) = (given, rest);
+        }
+        Some(Word { number: *number, how })
+    })
+}
+
 fn numbers(values: &Values<'_>, options: &Options, pinned: &Pinned) -> Result<BTreeSet<u8>, Mistake> {
-    let (mut number, mut numbers) = (0, BTreeSet::new());
-    for mut word in values.list("database") {
-        if let Some((Ok(given), rest)) = word.split_once('=').map(|(number, rest)| (number.parse::<u8>(), rest)) {
-            (number, word) = (given, rest);
-        }
-        numbers.extend((word == WORD).then_some(number));
-    }
+    let numbers: BTreeSet<u8> = words(values).filter(|word| word.how == WORD).map(|word| word.number).collect();
     let has_more = |number: &&u8| {
-        options.properties.iter().any(|(other, _)| other == *number) || pinned.numbers().any(|other| other == **number)
+        options.properties.iter().any(|(other, how)| other == *number && how.is_kept)
+            || pinned.numbers().any(|other| other == **number)
     };
-    let why = match numbers.iter().find(has_more) {
-        _ if numbers.contains(&0) => {
-            "0=ordered is refused: database 0 is the cache; give another number, and --ordered_prefix".into()
-        }
-        Some(number) => {
-            format!("{number}=ordered takes no other word, as such a database is never evicted or pinned; remove the others")
-        }
-        None => return Ok(numbers),
-    };
-    conflict(&["database"], format!("option --database {why}."))
+    let Some(number) = numbers.iter().find(has_more) else { return Ok(numbers) };
+    let why = "takes no other word than together, as such a database is never evicted or pinned; remove the others";
+    conflict(&["database"], format!("option --database {number}=ordered {why}."))
 }
 
 fn prefixes(values: &Values<'_>, pinned: &Pinned) -> Result<BTreeSet<String>, Mistake> {

@@ -27,6 +27,8 @@ pub(in crate::node) fn check_upstreams(config: &Config) -> Result<(), String> {
                 "the prefix {prefix} of --database takes keys of the upstream '{}', which serves database 0 only; change one of them.",
                 rule.name()
             ));
+        } else if config.ordered.keys.has(0) {
+            return Err(format!("--database 0=ordered takes the keys of the upstream '{}'; give another number.", rule.name()));
         } else if let Some(prefix) = crate::call::databases::hash_tag::prefix_overlapping(&config.ordered.keys, &rule.prefix) {
             return Err(format!("--ordered_prefix {prefix} takes keys of the upstream '{}'; change one of them.", rule.name()));
         }
@@ -44,11 +46,8 @@ pub(in crate::node) fn check_upstreams(config: &Config) -> Result<(), String> {
 /// Parses the flags. Their database numbers were checked when `options` was built.
 pub(super) fn checked(values: &Values<'_>, options: &Options) -> Result<Pinned, Mistake> {
     let refused = |why: String| conflict(&["database"], format!("option --database {why}."));
-    let (mut number, mut numbers, mut prefixes) = (0, BTreeSet::new(), BTreeMap::new());
-    for mut word in values.list("database") {
-        if let Some((Ok(given), rest)) = word.split_once('=').map(|(number, rest)| (number.parse::<u8>(), rest)) {
-            (number, word) = (given, rest);
-        }
+    let (mut numbers, mut prefixes) = (BTreeSet::new(), BTreeMap::new());
+    for super::ordered::Word { number, how: word } in super::ordered::words(values) {
         let is_together = options.properties.iter().any(|(other, how)| *other == number && how.is_together);
         match word.strip_prefix("prefix=") {
             _ if !is_word(word) => {}

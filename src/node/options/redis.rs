@@ -86,6 +86,10 @@ impl RedisOptions {
             let sentence = "option --redis_cluster needs a TCP port for Redis clients; add --redis_port.";
             return conflict(&["redis_cluster"], sentence.into());
         }
+        if is_cluster && options.properties.iter().any(|(number, how)| *number == 0 && how.is_together) {
+            let sentence = "option --database 0=together leaves no slots to cluster clients; add --redis_cluster off.";
+            return conflict(&["database", "redis_cluster"], sentence.into());
+        }
         let mut settings = Vec::new();
         for given in values.0.iter().filter(|setting| setting.name == "redis_config") {
             // The sentence does not repeat the value: it may be a password.

@@ -496,7 +496,7 @@ pub const ROWS: &[Row] = &[
         .doc("Number of Redis databases. memcached and HTTP clients use database 0."),
     row(PROTOCOL, "database", Many("N=FLAGS"), "")
         .bounds(Form("a number below --databases with together, keep, ordered, pinned or prefix=TEXT: 1=together,keep"))
-        .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `ordered` makes it strongly consistent, through Raft. `pinned` lets `pbcache ring pin` place it (databases 1 to 10), and `prefix=TEXT` routes memcached and HTTP keys with that prefix to a pinned database. Database 0 allows only `keep`."),
+        .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `ordered` makes it strongly consistent, through Raft. `pinned` lets `pbcache ring pin` place it (databases 1 to 10), and `prefix=TEXT` routes memcached and HTTP keys with that prefix to a pinned database. With `0=together`, memcached and HTTP clients have their own keys beside database 0."),
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
         .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots, or with --placement slots with the slots that they own. Any node still answers for every key."),

@@ -213,11 +213,6 @@ impl<'a> Values<'a> {
             let (number, numbered) = last.ok_or_else(|| wrong("database", word))?;
             let properties = all.entry(number).or_default();
             match how {
-                "together" if number == 0 => {
-                    let sentence = "option --database 0=together is refused: memcached and HTTP clients need database 0 on all cores; \
-                                    give another number.";
-                    return Err(Mistake { sentence: sentence.into(), ..wrong("database", numbered) });
-                }
                 "together" => properties.is_together = true,
                 "keep" => properties.is_kept = true,
                 _ if pins::is_word(how) || how == super::ordered::WORD => {}

@@ -98,6 +98,7 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
     let lock =
         lock(&path).map_err(|error| format!("{} cannot be locked: {error}; stop the node that uses it.", path.display()))?;
     let (found, mut owner, logs) = (opener.find(data_dir)?, opener.own, path.join(LOG_FOLDER));
+    found.iter().try_for_each(|(old, saved)| check_together(&path, old, saved, &owner))?;
     let disk_bytes = 8 * opener.memory_bytes as u64 + LOG_SLACK_BYTES;
     let options = LogOptions::new(logs.clone(), ORIGIN, Syncing::Always, disk_bytes, owner.voter);
     let file_bytes = options.file_bytes;
@@ -122,6 +123,19 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
     voter::mark(data_dir).map_err(failed)?;
     let disk = disk.with_reserve(&path, file_bytes);
     Ok(Opened { voter: owner.voter, restored, disk: Some(disk), folder: Some(Folder { path, owner, _lock: lock }) })
+}
+
+/// Refuses to change which ordered databases are `together`: their keys would seem to be gone.
+fn check_together(path: &Path, old: &Owner, saved: &Saved, own: &Owner) -> Result<(), String> {
+    let differs = |number: &&u8| old.together.contains(number) != own.together.contains(number);
+    let Some(number) = old.together.iter().chain(&own.together).find(differs).filter(|_| saved.saves_count() > 0) else {
+        return Ok(());
+    };
+    let how = if old.together.contains(number) { "with" } else { "without" };
+    Err(format!(
+        "{} was written {how} --database {number}=together,ordered; start so again, and move the keys with `pbcache export`.",
+        path.display()
+    ))
 }
 
 impl Opener {

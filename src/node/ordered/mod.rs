@@ -36,6 +36,8 @@ pub(super) struct Prepared {
     inbox: Inbox,
     id: NodeId,
     opened: Opened,
+    /// `--collection_memory`, if it raises the default of an eighth.
+    collection_percent: Option<u8>,
 }
 
 /// Its thread.
@@ -50,14 +52,17 @@ pub(super) fn prepare(config: &Config, plan: Option<&RingPlan>, shared: &Arc<Sha
     let (handle, inbox) = Ordered::new(options.wishes).map_err(StartError::no_thread)?;
     _ = shared.services.ordered.set(handle);
     let id = NodeId::new(plan.map_or("alone", |plan| &plan.setup.identity.id)).map_err(|why| StartError(why.to_string()))?;
+    let mut own = Owner::new(random()?, id.as_str(), Membership::of(plan));
+    own.together = options.keys.together().collect();
     let opener = Opener {
-        own: Owner::new(random()?, id.as_str(), Membership::of(plan)),
+        own,
         is_alone: plan.is_none_or(|plan| plan.view.is_none()),
         allows_loss: config.disk.allows_loss,
         memory_bytes: options.memory_bytes,
     };
     let opened = folder::open(config.options.data_dir.as_deref(), opener, shared).map_err(StartError)?;
-    Ok(Some(Prepared { options, inbox, id, opened }))
+    let collection_percent = config.redis.collection_percent.filter(|percent| *percent > 100 / 8);
+    Ok(Some(Prepared { options, inbox, id, opened, collection_percent }))
 }
 
 impl Prepared {
@@ -68,7 +73,7 @@ impl Prepared {
         plan: Option<&RingPlan>,
         registry: &'static Registry,
     ) -> Result<Running, StartError> {
-        let (Self { options, inbox, id, opened }, Cores { inboxes, shared }) = (self, cores.clone());
+        let (Self { options, inbox, id, opened, collection_percent }, Cores { inboxes, shared }) = (self, cores.clone());
         ring::enter(&shared, &id, plan, registry, options.memory_bytes);
         let (item_bytes_max, origin) = (node.item_bytes_max.min(limits::ORDERED_ITEM_BYTES_MAX as u32), random()?);
         let Opened { voter, restored, disk, folder } = opened;
@@ -78,6 +83,7 @@ impl Prepared {
             let furnish = move |engine: &mut Engine| {
                 engine.serve(registry);
                 engine.number(numbers);
+                engine.limit_collections(collection_percent);
                 engine.share_scripts(scripts.clone());
             };
             let memory_bytes = options.memory_bytes;

@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use crate::call::databases::hash_tag;
 use crate::call::{Answer, Protocol, Random, parse_integer};
-use crate::key::routing_hash;
+use crate::key::TOGETHER;
 use crate::ordered::places::{GROUPS_COUNT, group_of};
 use crate::ordered::state_machine::request::Outcome;
 use crate::ordered::state_machine::request::scan::{Goal, Piece, SPOT_BITS, Search};
@@ -61,7 +61,7 @@ impl Walk {
             _ => return Ok(None),
         }
         let start = search.pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-        let only = hash_tag::has_tag(start).then(|| group_of(routing_hash(start)));
+        let only = (place >= TOGETHER || hash_tag::has_tag(start)).then(|| group_of(hash_tag::Home::hash_of(place, start)));
         let (groups, counts) = (only.map_or(0..GROUPS_COUNT, |group| group..group + 1), [0; GROUPS_COUNT as usize]);
         let (names, random) = (BTreeSet::new(), Random(seed));
         Ok(Some(Box::new(Self { search, protocol, cursor, groups, ended_count: 0, counts, names, names_bytes: 0, random })))

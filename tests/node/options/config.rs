@@ -111,7 +111,6 @@ fn a_wrong_line_is_named_with_its_number() {
         ("memroy_size = 5", "did you mean --memory_size?"),
         ("cores = 0", "option --cores has the value '0'; expected 1 to 256."),
         ("ip = ::1, 10.0.0", "option --ip has the value '10.0.0'"),
-        ("database 0=keep,together", "0=together is refused"),
         ("database 99=keep", "names database 99"),
         ("zone b", "given as a and as b"),
         ("max_item_size 99m", "more than half of --memory_size"),

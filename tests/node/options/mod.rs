@@ -191,10 +191,7 @@ fn databases_are_told_what_they_are_for() {
         let allowed = "a number below --databases with together, keep, ordered, pinned or prefix=TEXT: 1=together,keep";
         refused(&format!("--database {word}"), &format!("option --database has the value '{word}'; expected {allowed}."));
     }
-    refused(
-        "--database 0=keep,together",
-        "option --database 0=together is refused: memcached and HTTP clients need database 0 on all cores; give another number.",
-    );
+    means("--database 0=keep,together", |options| options.properties = vec![(0, how(true, true))]);
     refused(
         "--databases 4 --database 4=keep",
         "option --database names database 4, and --databases 4 ends at 3; give a smaller number, or more databases.",

@@ -356,7 +356,7 @@ fn keyspace(figures: &Figures<'_>) -> Lines {
             format!("keys={},expires={},avg_ttl={average_ms}", tally.keys, tally.expires),
         )
     };
-    tallies.iter().map(line).collect()
+    tallies.iter().filter(|(place, _)| figures.node.cores.shared.databases.has_number(**place)).map(line).collect()
 }
 
 /// Bytes as people write them.

@@ -202,7 +202,8 @@ impl<'a> Writer<'a> {
         let (mut items, mut others) = (Vec::new(), Vec::new());
         for (name, flags) in batch.names.iter().zip(source.client_flags(batch)?) {
             // The new ring's prefixes may send memcached clients to another database.
-            let is_item = flags.is_some_and(|flags| flags != 0 || self.layout.database_of_memcached(name) != database);
+            let is_moved = self.layout.database_of_memcached(name).is_some_and(|other| other != database);
+            let is_item = flags.is_some_and(|flags| flags != 0 || is_moved);
             if is_item { items.push(&name[..]) } else { others.push(&name[..]) }
         }
         add_items(&items, &mut source.client, &mut self.client, &mut self.counts)?;

@@ -61,7 +61,9 @@ pub(super) fn set_memory(node: &mut NodeState, value: &str) -> Result<(), String
 pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
     let shared = &node.cores.shared;
     match shared.services.settings.control().policy {
-        _ if node.options.evictions_disabled || shared.databases.is_kept(place) => "noeviction",
+        _ if node.options.evictions_disabled || shared.databases.is_kept(place) || shared.databases.ordered.has(place) => {
+            "noeviction"
+        }
         "" => "allkeys-lfu",
         policy => policy,
     }

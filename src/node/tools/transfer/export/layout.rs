@@ -11,6 +11,8 @@ use crate::node::tools::transfer::memcached::client::Client;
 
 pub(in crate::node::tools::transfer) struct Layout {
     pub databases_count: u8,
+    /// `--database 0=together`: the keys of memcached and HTTP clients have no database, unless a prefix gives them one.
+    pub is_apart: bool,
     ordered: OrderedKeys,
     pinned: Pinned,
 }
@@ -28,18 +30,23 @@ impl Layout {
         }
         Ok(Self {
             databases_count: list("pbcache_databases").find_map(|count| count.parse().ok()).unwrap_or(DATABASES_DEFAULT),
+            is_apart: list("pbcache_database").any(|rule| rule == "0=together"),
             ordered: OrderedKeys::new(&ordered, list("pbcache_ordered_prefix").map(String::from).collect(), 0),
             pinned: Pinned::new(prefixes.values().copied().collect(), prefixes),
         })
     }
 
     pub fn is_ordered(&self, database: u8) -> bool {
-        self.ordered.place_of(database, b"") == Some(database)
+        self.ordered.has(database)
     }
 
-    pub fn database_of_memcached(&self, name: &[u8]) -> u8 {
-        self.ordered.place_of(0, name).or_else(|| self.pinned.number_of(name)).unwrap_or(0)
+    pub fn database_of_memcached(&self, name: &[u8]) -> Option<u8> {
+        let by_prefix = self.ordered.by_prefix(name).or_else(|| self.pinned.number_of(name));
+        by_prefix.or((!self.is_apart).then_some(0))
     }
 }
 
+/// The warning of a tool that reads such a node through its databases.
+pub(in crate::node::tools::transfer) const APART: &str =
+    "the keys of memcached and HTTP clients are left out: with --database 0=together they are in no database";
 const DATABASES_DEFAULT: u8 = 16;

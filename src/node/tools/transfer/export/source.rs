@@ -39,7 +39,11 @@ impl Source {
         if !client.is_node()? {
             return Err(format!("{} is not a node of pbcache; check the address", node.address));
         }
-        Ok(Self { main, side, layout: Layout::of(&mut client)?, client, watch: None })
+        let layout = Layout::of(&mut client)?;
+        if layout.is_apart {
+            eprintln!("pbcache: {}.", super::layout::APART);
+        }
+        Ok(Self { main, side, layout, client, watch: None })
     }
 
     /// Fails unless the ring is settled. From now on, `tend` and `verify` fail if it may have hidden keys.
@@ -90,7 +94,7 @@ impl Source {
 
     /// The client flags of each key; `None` for one that memcached clients cannot read.
     pub fn client_flags(&mut self, batch: &Batch) -> Result<Vec<Option<u64>>, String> {
-        let word = |name: &Vec<u8>| Word::of(name).filter(|_| self.layout.database_of_memcached(name) == batch.database);
+        let word = |name: &Vec<u8>| Word::of(name).filter(|_| self.layout.database_of_memcached(name) == Some(batch.database));
         let words: Vec<Option<Word>> = batch.names.iter().map(word).collect();
         words.iter().flatten().try_for_each(|word| self.client.ask_flags(word))?;
         words.iter().map(|word| word.as_ref().map_or(Ok(None), |word| self.client.flags(word))).collect()

@@ -36,8 +36,8 @@ pub(super) fn store(target: &mut Target, key: &Key<'_>, place: &Place<'_>, text:
         Some(items) => items,
         empty => empty.insert(Items::connect(&target.pipeline.endpoint).map_err(Stop::Target)?),
     };
-    let Some(word) = Word::of(key.name).filter(|_| [0, layout.database_of_memcached(key.name)].contains(&place.database))
-    else {
+    let is_seen = (place.database == 0 && !layout.is_apart) || layout.database_of_memcached(key.name) == Some(place.database);
+    let Some(word) = Word::of(key.name).filter(|_| is_seen) else {
         let reason = "client flags need a name and a database that memcached clients see";
         return target.pipeline.counts.skip(Unit::Key, &key_name(key.database, key.name), reason);
     };
