@@ -27,6 +27,8 @@ x-node: &node
   mem_limit: 512m
 
 x-options: &options
+  # cache, sessions or queue: see docs/uses.md. Choose it before the first start.
+  # PBCACHE_USE: cache
   PBCACHE_MEMORY_SIZE: 75%
   # The first members; with PBCACHE_JOIN, the ring can change later.
   PBCACHE_RINGNODE: node1,node2,node3

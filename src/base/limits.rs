@@ -331,6 +331,10 @@ pub const fn beside_memory_bytes(cores: usize) -> usize {
 pub const PROCESS_BYTES: usize = 16 << 20;
 /// See [`beside_memory_bytes`].
 pub const CORE_BYTES: usize = 4 << 20;
+/// Ordered databases may take so many times `--ordered_memory`, with their Raft logs and snapshots (docs/ordered.md, *Memory*).
+pub(crate) const ORDERED_PEAK_FACTOR: usize = 6;
+/// They take so many bytes beside that.
+pub(crate) const ORDERED_BESIDE_BYTES: usize = 30 << 20;
 
 /// Most receive buffers of one core. All are free again at the end of every turn; a turn with more events than this re-arms the receives that
 /// found none.

@@ -30,7 +30,7 @@ use super::ring::{self, RingPlan, survey};
 use super::start::budget::Budget;
 use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
-use super::start::{StartError, address_space, preflight, process, start_thread, tls};
+use super::start::{StartError, address_space, preflight, process, start_thread, summary, tls};
 use super::statistics::Facts;
 use super::{Handover, Node, admin, flash, ordered, rpc_server, users};
 use crate::arena::Arena;
@@ -183,10 +183,12 @@ impl ControlPlane {
             groups_watch: None,
             flash_watch: None,
         };
+        let summary = summary::line(self.keeper.config(), &node.cores.shared);
         match self.start(&mut node) {
             Ok(()) => {
                 let io = node.cores.shared.services.backend().name();
                 event!("started release {} with --io {io}: {}", env!("CARGO_PKG_VERSION"), node.listening);
+                event!("{summary}");
                 Ok(node)
             }
             // The program goes on, and must get its ports and its memory back. A memory file must get its items back.

@@ -26,6 +26,7 @@ mod strangers;
 mod tls;
 mod upstream_writes;
 mod users;
+mod uses;
 mod visits;
 
 use std::io::{Read, Write};

@@ -30,3 +30,4 @@ mod tools;
 mod transcripts;
 mod upstream;
 mod users;
+mod uses;

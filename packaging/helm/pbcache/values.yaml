@@ -7,6 +7,8 @@ imagePullSecrets: []
 # The name of the Service and the StatefulSet. By default the release's name, with "-pbcache" unless it has that word.
 fullnameOverride: ""
 
+# cache, sessions or queue: see docs/uses.md. Choose it at the installation, since it decides where the keys lie.
+use: ""
 # Nodes of the ring. Change it with `helm upgrade`, which moves the data first; `kubectl scale` does not.
 replicas: 3
 # Nodes that hold each item. Only the founding reads it; later, use `pbcache ring redundancy`.

@@ -32,7 +32,7 @@ Names may be written with dashes: --memory-size. memcached's long names work
 too: --memory-limit, --listen. A switch also takes =true or =false.
 
 A redis.conf and the flags of redis-server, such as --maxmemory 4gb, work too.
-They choose Redis' defaults: port 6379, no eviction, snapshots.
+Without --use they choose Redis' defaults: port 6379, no eviction, snapshots.
 
 Each option is also a variable of the environment: PBCACHE_MEMORY_SIZE=4g. The
 command line overrides the environment, and both override --config.";
@@ -40,7 +40,8 @@ command line overrides the environment, and both override --config.";
 /// The options of the short help, each with its summary.
 ///
 /// memcached's test harness (`t/lib/MemcachedTest.pm`) searches the output of `-h` for "sasl" to detect that feature, so the word stays.
-const SHORT_OPTIONS: [(&str, &str); 6] = [
+const SHORT_OPTIONS: [(&str, &str); 7] = [
+    ("use", "safe defaults: cache, sessions or queue"),
     ("port", "TCP port for all protocols"),
     ("ip", "addresses to listen on"),
     ("memory_size", "memory of the whole node"),
@@ -50,8 +51,7 @@ const SHORT_OPTIONS: [(&str, &str); 6] = [
 ];
 
 const SHORT_EXAMPLES: &str = "Examples:
-  pbcache -m 4g                                  # a standalone node
-  pbcache --data_dir data --durability everysec  # with its items on disk
+  pbcache --use cache -m 4g                                         # standalone
   pbcache -l 10.0.0.2 --join 10.0.0.1 --cluster_secret_file secret  # in a ring";
 
 /// The text of `-h`. It fits on a screen of 24 lines.

@@ -6,7 +6,8 @@
 //!   --config --> `file`: lines -+
 //! ```
 //!
-//! Each of the three replaces all values that those below it have for the same option. Below all of them lie Redis' directives (`redis_conf`).
+//! Each of the three replaces all values that those below it have for the same option. Below all of them lie Redis' directives (`redis_conf`),
+//! and below those the defaults of `--use` (`uses`).
 //!
 //! Lives here: the options and their relations. Not here: names and bounds (`table`), help (`help`), the effect of options (`node`).
 
@@ -36,6 +37,7 @@ pub(crate) mod tls;
 mod units;
 pub(crate) mod upstreams;
 pub(crate) mod users;
+mod uses;
 pub(super) mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +63,7 @@ use self::scripts::ScriptOptions;
 use self::tls::TlsOptions;
 use self::upstreams::UpstreamOptions;
 use self::users::UserOptions;
+use self::uses::Use;
 use self::values::Values;
 use crate::arena::SEGMENTS_BYTES_MAX;
 use crate::call::databases::Properties;
@@ -95,6 +98,8 @@ pub struct Config {
     pub(crate) tls: TlsOptions,
     pub(crate) upstreams: UpstreamOptions,
     pub(crate) users: UserOptions,
+    /// `--use`.
+    purpose: Option<Use>,
     /// The process belongs to another program: the node leaves its CPUs, limits, signals and log level alone.
     pub(crate) is_embedded: bool,
     /// Its ports serve only other nodes.
@@ -305,6 +310,7 @@ impl Config {
     /// The lines of `stats settings` for options that nothing changes after the start, and that `Options` lacks.
     pub(in crate::node) fn fixed_settings(&self) -> Vec<(String, String)> {
         let settings = self.monitoring.settings().into_iter().chain(self.redis.settings()).chain(self.flash.settings());
+        let settings = settings.chain([("use", self.purpose.map_or("none", Use::name).into())]);
         settings.map(|(name, value)| (format!("pbcache_{name}"), value)).collect()
     }
 
@@ -321,8 +327,10 @@ impl Config {
     /// Of a node inside another program, from names and values as a configuration file has them.
     pub(crate) fn embedded(pairs: &[(String, String)]) -> Result<Self, String> {
         let given = pairs.iter().map(|(name, value)| settings::of_embedded(name, value)).collect::<Result<Vec<_>, _>>()?;
+        let (values, conf) = (Values(given.iter().collect()), RedisConf::default());
+        let defaults = uses::defaults(&values, &conf);
         let config =
-            Self::checked(&Values(given.iter().collect()), RedisConf::default(), 1).map_err(|mistake| mistake.sentence)?;
+            Self::checked(&Values(defaults.iter().chain(&given).collect()), conf, 1).map_err(|mistake| mistake.sentence)?;
         Ok(Self { is_embedded: true, ..config })
     }
 
@@ -348,6 +356,8 @@ impl Config {
                 "option --{name} is not part of `Options`; this program must use `Config::parse` and `Node::start_from`."
             )));
         }
+        let defaults = uses::defaults(&values, &conf);
+        let values = Values(defaults.iter().chain(&settings).collect());
         let mut config = Self::checked(&values, conf, cpus).map_err(|mistake| values.refusal(mistake))?;
         config.options.notices.extend(notices);
         config.options.remarks.extend(remarks.into_iter().chain(environment.remarks()));
@@ -365,7 +375,10 @@ impl Config {
         options.check_shard_ports()?;
         options.check_redis_port()?;
         let pinned = pins::checked(values, &options)?;
-        let ordered = OrderedOptions::checked(values, &options, &pinned)?;
+        let (purpose, mut ordered) = (Use::of(values), OrderedOptions::checked(values, &options, &pinned)?);
+        if purpose == Some(Use::Queue) {
+            uses::divide_memory(values, &mut options, &mut ordered)?;
+        }
         let disk = DiskOptions::checked(values, &options, &ordered)?;
         if disk.durability == Durability::None && !ordered.keys.is_on() {
             options.check_ring()?;
@@ -385,6 +398,7 @@ impl Config {
             upstreams: UpstreamOptions::checked(values)?,
             users: UserOptions::checked(values, &redis.conf, &mut options)?,
             redis,
+            purpose,
             is_embedded: false,
             is_closed_to_clients: false,
             variables: BTreeMap::new(),
@@ -410,6 +424,7 @@ impl From<Options> for Config {
             tls: TlsOptions::default(),
             upstreams: UpstreamOptions::default(),
             users: UserOptions::default(),
+            purpose: None,
             is_embedded: false,
             is_closed_to_clients: false,
             variables: BTreeMap::new(),
@@ -438,6 +453,7 @@ impl Options {
             tls::NAMES,
             upstreams::NAMES,
             users::NAMES,
+            uses::NAMES,
         ]
         .concat();
         let config = Config::parse_without(&refused, words.into_iter().collect(), &Environment::default(), cpus)?;
@@ -458,6 +474,11 @@ impl Options {
         let nodes = self.ringnodes.iter().map(|node| &node.address).chain(&self.advertise);
         let names = nodes.filter_map(|node| http::parse_host(node.as_bytes())).map(|name| String::from_utf8_lossy(name).into());
         http::Rules { hosts: self.http.hosts.iter().cloned().chain(names).collect(), ..self.http.clone() }
+    }
+
+    /// Whether `--incoming_ip` has its default.
+    pub(in crate::node) fn admits_private_networks(&self) -> bool {
+        self.incoming.iter().map(ToString::to_string).eq(values::PRIVATE_NETWORKS.iter().copied())
     }
 
     /// A start line of memcached must start a node, however little it asks for.

@@ -45,6 +45,8 @@ pub(crate) struct RedisOptions {
 pub(crate) struct RedisConf {
     /// The word or the line that has chosen Redis' defaults.
     pub cause: Option<String>,
+    /// The command line begins with the server's name or its file, so the user expects those defaults.
+    pub is_named: bool,
     /// Directives for the table of CONFIG, in their order.
     pub settings: Vec<Directive>,
     /// Other directives, which have no effect.

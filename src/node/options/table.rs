@@ -12,6 +12,7 @@ use std::fmt;
 use clap::{Arg, ArgAction, Command};
 
 use super::units::{duration_ms, number, percent, size};
+use super::uses::Use;
 use super::{Durability, help};
 use crate::limits;
 use crate::runtime::mesh::Crossing;
@@ -233,6 +234,9 @@ use Takes::{Count, Many, Nothing, One};
 pub const ROWS: &[Row] = &[
     row(NODE, "config", One("FILE"), "")
         .doc("Read options from a file of `name = value` lines, from a memcached.conf, or from a redis.conf, which also chooses Redis' defaults. The command line and the environment override the file."),
+    row(NODE, "use", One("PURPOSE"), "")
+        .bounds(Words(Use::NAMES))
+        .doc("Choose safe defaults, standalone and in a ring. `cache` evicts. `sessions` evicts nothing, and logs to disk. `queue` puts the databases of Redis clients on Raft. Any other option overrides them. Give all nodes the same."),
     row(NODE, "cores", One("COUNT"), "all CPUs")
         .short('t')
         .also(&["threads"])

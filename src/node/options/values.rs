@@ -345,7 +345,7 @@ pub(in crate::node) fn cores_default(cpus: usize, memory_mb: u64) -> u16 {
 }
 
 /// Loopback and private ranges: RFC 1918, RFC 4193, RFC 3927 and RFC 4291 link-local.
-const PRIVATE_NETWORKS: &[&str] =
+pub(super) const PRIVATE_NETWORKS: &[&str] =
     &["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "169.254.0.0/16", "::1/128", "fc00::/7", "fe80::/10"];
 
 /// A word of `--ringnode`: an address, then `/key=value` for what that node was started with.

@@ -37,7 +37,11 @@ pub(in crate::node) struct Heap {
 /// Declares that the process has no other use of memory than a node with these options.
 pub(super) fn claim(config: &Config) {
     let ordered = &config.ordered;
-    let ordered_bytes = if ordered.keys.is_on() { ORDERED_FACTOR * ordered.memory_bytes + ORDERED_BYTES } else { 0 };
+    let ordered_bytes = if ordered.keys.is_on() {
+        limits::ORDERED_PEAK_FACTOR * ordered.memory_bytes + limits::ORDERED_BESIDE_BYTES
+    } else {
+        0
+    };
     _ = ALLOWED_BYTES.set(usize::from(config.options.cores) * limits::CORE_BYTES + ordered_bytes);
 }
 
@@ -117,6 +121,3 @@ const TRIM_PART: usize = 256;
 /// From one trim to the next there is so many times its duration, within a bound.
 const TRIM_PAUSE_FACTOR: u32 = 10;
 const TRIM_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Ordered databases may take so many times `--ordered_memory`, and so many bytes (docs/ordered.md, *Memory*).
-const ORDERED_FACTOR: usize = 6;
-const ORDERED_BYTES: usize = 30 << 20;

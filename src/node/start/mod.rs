@@ -15,6 +15,7 @@ pub mod preflight;
 pub mod process;
 pub(super) mod program_pages;
 pub mod signals;
+pub(super) mod summary;
 pub mod supervisor;
 mod takeover;
 pub(super) mod tls;

@@ -641,7 +641,7 @@ fn the_short_help_fits_on_a_screen_and_its_options_exist() {
         assert!(table::ROWS.iter().any(is_named), "{option}");
     }
     let examples: Vec<&str> = body.lines().filter(|line| line.starts_with("  pbcache ")).collect();
-    assert_eq!(examples.len(), 3, "{help}");
+    assert_eq!(examples.len(), 2, "{help}");
     for example in examples {
         let words = example.split_whitespace().take_while(|word| *word != "#");
         assert_eq!(Config::parse(words.map(String::from), CPUS).err(), None, "{example}");

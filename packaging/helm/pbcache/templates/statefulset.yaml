@@ -60,6 +60,9 @@ spec:
             - --left_file=/run/pbcache/left
             - --admin_token_file=/etc/pbcache/secret/admin-token
             - --http_host={{ $name }}.{{ .Release.Namespace }}
+            {{- with .Values.use }}
+            - --use={{ . }}
+            {{- end }}
             - --redundancy={{ int .Values.redundancy }}
             - --cores={{ int .Values.cores }}
             - --memory_size={{ .Values.memorySize }}

@@ -21,6 +21,8 @@ pub(super) struct CommandLine {
     pub cause: Option<String>,
     /// The file was named without `--config`.
     pub is_file_bare: bool,
+    /// The line begins with the server's name or with its file.
+    pub is_named: bool,
 }
 
 impl CommandLine {
@@ -29,6 +31,7 @@ impl CommandLine {
         let Some((program, rest)) = words.split_first() else { return Ok(Self::default()) };
         let mut line = Self { own: vec![program.clone()], ..Self::default() };
         let mut rest = line.take_start(rest);
+        line.is_named = line.cause.is_some() || line.is_file_bare;
         while let [word, behind @ ..] = rest {
             let count = match flag(word, behind, is_of_redis)? {
                 Some(Flag { directive, count }) => {

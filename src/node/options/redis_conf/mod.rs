@@ -6,7 +6,8 @@
 //!                                                   '--------> the rest: the table of CONFIG SET judges it at the start
 //! ```
 //!
-//! Only input that would be refused without this module chooses those defaults, so no other start changes its meaning.
+//! Only input that would be refused without this module chooses those defaults, so no other start changes its meaning. With `--use`,
+//! only a line that begins with the server's name or its file does.
 //!
 //! Lives here: that choice. Not here: the result (`options::redis`), the settings of CONFIG (`redis::server::config`).
 
@@ -65,7 +66,8 @@ impl Sources {
         config_of(&given).map(|config| lines.read_config(config)).transpose()?;
         line.directives.into_iter().try_for_each(|directive| lines.add(directive))?;
         let mut sources = Self::with_file(lines.own, given);
-        sources.conf.cause = Some(cause);
+        let has_use = sources.settings.iter().any(|setting| setting.name == "use");
+        (sources.conf.cause, sources.conf.is_named) = ((line.is_named || !has_use).then_some(cause), line.is_named);
         Translation::new(sources, lines.directives).run()
     }
 

@@ -26,7 +26,7 @@ pub(super) fn translate(to: &mut Translation) -> Result<bool, Refusal> {
     // Redis drops HTTP requests, so that no web page reaches it through a browser.
     to.set_default("http", "off");
     let bind = to.take_or("bind", "* -::*");
-    let has_plain_port = !is_zero(to.value("port"));
+    let has_plain_port = to.value("port").is_none() || !is_zero(to.value("port"));
     let tls_port = to.value("tls_port").filter(|port| !is_zero(Some(port))).map(String::from);
     let has_tcp = (has_plain_port || tls_port.is_some()) && (!bind.values.is_empty() || to.has_own("ip"));
     if !has_tcp {
@@ -36,8 +36,8 @@ pub(super) fn translate(to: &mut Translation) -> Result<bool, Refusal> {
     }
     if let Some(port) = tls_port.filter(|_| has_tcp && !has_plain_port) {
         ["port", "tls_port"].iter().for_each(|option| to.remove(option));
-        to.set_default("port", port);
-        to.set_default("tls", "only");
+        to.set_implied("port", port);
+        to.set_implied("tls", "only");
     }
     tls(to)?;
     Ok(has_tcp && has_plain_port)

@@ -67,12 +67,27 @@ impl Translation {
     }
 
     pub fn set(&mut self, option: &'static str, value: impl ToString, cause: &Directive) {
-        if !self.has_own(option) {
+        if !self.has_own(option) && self.applies(cause) {
             self.sources.settings.push(Setting { origin: Some(cause.origin.clone()), ..Setting::new(option, value) });
         }
     }
 
+    /// Whether a directive counts. Redis' defaults leave eviction and the disk to `--use`.
+    fn applies(&self, directive: &Directive) -> bool {
+        let is_of_use =
+            self.has_own("use") && ["maxmemory-policy", "appendonly", "appendfsync", "save"].contains(&directive.name);
+        directive.origin != DEFAULTS || (self.sources.conf.is_on() && !is_of_use)
+    }
+
+    /// Sets an option to Redis' default, if those apply.
     pub fn set_default(&mut self, option: &'static str, value: impl ToString) {
+        if self.sources.conf.is_on() {
+            self.set_implied(option, value);
+        }
+    }
+
+    /// Sets an option that follows from directives, unless it has a value.
+    pub fn set_implied(&mut self, option: &'static str, value: impl ToString) {
         if self.value(option).is_none() {
             self.sources.settings.push(Setting::new(option, value));
         }
@@ -94,7 +109,7 @@ impl Translation {
 
     pub fn take_or(&mut self, name: &'static str, default: &str) -> Directive {
         let values = default.split(' ').map(String::from).collect();
-        self.take(name).unwrap_or(Directive { name, values, origin: "Redis' defaults".into() })
+        self.take(name).unwrap_or(Directive { name, values, origin: DEFAULTS.into() })
     }
 
     /// Translates a directive whose value is that of its option.
@@ -108,7 +123,9 @@ impl Translation {
 
     /// Leaves a setting to the table of CONFIG.
     pub fn pass_on(&mut self, directive: Directive) {
-        self.sources.conf.settings.push(directive);
+        if self.applies(&directive) {
+            self.sources.conf.settings.push(directive);
+        }
     }
 
     fn refuse_unsupported(&mut self) -> Result<(), Refusal> {
@@ -141,7 +158,8 @@ impl Translation {
         };
         let maxmemory = self.take_or("maxmemory", "0");
         match bytes_of(&maxmemory)? {
-            0 => self.set_default("memory_size", "75%"),
+            0 if self.applies(&maxmemory) => self.set_implied("memory_size", "75%"),
+            0 => {}
             bytes => self.set("memory_size", bytes.div_ceil(1 << 20), &maxmemory),
         }
         let policy = self.take_or("maxmemory-policy", "noeviction");
@@ -149,7 +167,7 @@ impl Translation {
             self.pass_on(policy);
         }
         self.sources.conf.item_bytes_wanted = self.take("proto-max-bulk-len").as_ref().map(bytes_of).transpose()?;
-        self.sources.conf.may_lower_clients = !self.has_own("conn_limit");
+        self.sources.conf.may_lower_clients = self.sources.conf.is_on() && !self.has_own("conn_limit");
         self.copy("maxclients", "conn_limit");
         self.copy("timeout", "idle_timeout");
         self.copy("databases", "databases");
@@ -162,18 +180,23 @@ impl Translation {
     fn disk(&mut self) -> Result<(), Refusal> {
         let (appendonly, fsync, save) =
             (self.take_or("appendonly", "no"), self.take_or("appendfsync", "everysec"), self.save());
-        let (has_log, has_save) = (is_yes(&appendonly)?, !save.values.is_empty());
+        let (has_log, has_save) = (is_yes(&appendonly)?, self.applies(&save) && !save.values.is_empty());
         let dump = self.take_or("dbfilename", DUMP_FILE).value();
         let logs = [self.take_or("appenddirname", APPEND_FOLDER).value(), self.take_or("appendfilename", APPEND_FILE).value()];
         let mut files = logs.to_vec();
         files.insert(if has_log { logs.len() } else { 0 }, dump.clone());
         files.push(DUMP_FILE.into());
-        self.sources.conf.files = files.iter().map(|name| self.folder.join(name)).collect();
+        let has_folder = self.sources.conf.is_on() || !self.folder.as_os_str().is_empty();
+        self.sources.conf.files = files.iter().filter(|_| has_folder).map(|name| self.folder.join(name)).collect();
         if !self.has_own("durability") && !self.has_own("memory_file") {
             match () {
                 () if has_log && fsync.value().eq_ignore_ascii_case("always") => self.set("durability", "always", &appendonly),
                 () if has_log => self.set("durability", "everysec", &appendonly),
                 () if has_save => self.set("durability", "snapshot", &save),
+                // Every shipped file has `appendonly no`, and counts on Redis' snapshots.
+                () if self.value("use") == Some("sessions") => {
+                    self.set("durability", if save.values.is_empty() { "none" } else { "snapshot" }, &appendonly)
+                }
                 () => {}
             }
             self.pass_on(fsync);
@@ -184,9 +207,14 @@ impl Translation {
         // Several servers may share a `dir`, each with its own `dbfilename`.
         let data_dir = self.folder.join(Path::new(&dump).with_extension("pbcache"));
         // Redis loads its file also when it saves no more.
-        if self.value("durability").is_some_and(|mode| mode != "none") || data_dir.exists() {
+        let is_needed = match self.value("use") {
+            // Such a use has a folder of its own, which only `dir` moves.
+            Some("sessions" | "queue") => !self.folder.as_os_str().is_empty(),
+            _ => self.value("durability").is_some_and(|mode| mode != "none") || (has_folder && data_dir.exists()),
+        };
+        if is_needed {
             self.sources.conf.is_data_dir_derived = !self.has_own("data_dir");
-            self.set_default("data_dir", data_dir.display());
+            self.set_implied("data_dir", data_dir.display());
         }
         Ok(())
     }
@@ -290,6 +318,8 @@ const UNSUPPORTED: &[Unsupported] = &[
     Unsupported { names: &["rdma-port"], harmless: &["0"], why: "RDMA is not supported; let the clients use TCP" },
 ];
 
+/// The origin of a directive that nobody has given.
+const DEFAULTS: &str = "Redis' defaults";
 /// Valkey's names for settings of CONFIG, each with Redis' name.
 const VALKEY_NAMES: [(&str, &str); 2] =
     [("commandlog-execution-slower-than", "slowlog-log-slower-than"), ("commandlog-slow-execution-max-len", "slowlog-max-len")];

@@ -149,7 +149,9 @@ fn check_directives(config: &options::Config) -> Result<(), StartError> {
             idle.insert(directive.name);
         }
     }
-    conf.cause.iter().for_each(|cause| event!("Redis' defaults apply, because of {cause}"));
+    let remedy =
+        if conf.is_named { "" } else { "; with --use cache, the port, the eviction and the disk would stay pbcache's" };
+    conf.cause.iter().for_each(|cause| event!("Redis' defaults apply, because of {cause}{remedy}"));
     if !idle.is_empty() {
         log::warn!("these directives tune parts that pbcache lacks, and have no effect: {}", Vec::from_iter(idle).join(", "));
     }
