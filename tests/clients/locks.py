@@ -68,6 +68,8 @@ async def becomes(condition):
 class Ring:
     """Three nodes that reach each other through proxies. A way that is cut holds its bytes, and nobody is told."""
 
+    node_options = "--memory_size=32 --database=2=ordered"
+
     def __init__(self, options, folder, has_disks):
         self.options, self.folder, self.has_disks = options, folder, has_disks
         self.ports = [options.port + node for node in NODES]
@@ -114,7 +116,7 @@ class Ring:
             way.set()
 
     async def start(self, node):
-        fixed = f"--ip=127.0.0.1 --admin_port=0 --cores=1 --memory_size=32 --database=2=ordered {self.options.options}"
+        fixed = f"--ip=127.0.0.1 --admin_port=0 --cores=1 {self.node_options} {self.options.options}"
         words = [self.options.pbcache, *fixed.split(), f"--port={self.ports[node]}", f"--node_id=n{node}"]
         words += [f"--ringnode=127.0.0.1:{self.port(node, other)}/id=n{other}" for other in NODES]
         words += [f"--cluster_secret_file={self.folder / 'secret'}", *([f"--data_dir={self.folder / str(node)}"] if self.has_disks else [])]
