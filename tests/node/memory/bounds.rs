@@ -15,7 +15,7 @@ pub(super) fn connect(server: &Node) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
-/// Most resident memory so far, without code, in MiB.
+/// Most resident memory so far, without code, in MiB. Of a node that has done little, it has the code that the start has unmapped.
 pub(super) fn peak_mb(server: &Node) -> usize {
     (status_kib(server, "VmHWM") - status_kib(server, "RssFile")) >> 10
 }
@@ -67,7 +67,7 @@ fn an_mget_that_repeats_a_value_takes_at_most_half_of_the_memory() {
     let (mut client, value) = (connect(&server), "v".repeat(70_000));
     client.ask(&(0..5000).fold("MSET".to_string(), |command, number| format!("{command} s{number} 1")));
     client.ask(&format!("SET k {value}"));
-    let before_mb = peak_mb(&server);
+    let before_mb = server.data_bytes() >> 20;
     // The longest atomic one of this node, and one that goes key by key.
     for count in [682, 5000] {
         assert_eq!(client.ask(&format!("MGET{}", " k".repeat(count))).len(), count * 70_001 - 1);

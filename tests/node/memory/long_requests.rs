@@ -216,7 +216,7 @@ fn an_element_may_be_nearly_as_long_as_an_item() {
 fn a_long_element_is_copied_once_into_its_collection() {
     let server = Node::start(&["--cores", "4", "--memory_size", "128", "--max_item_size", "32m", "-M"]);
     let (mut client, long) = (connect(&server), "x".repeat(24 << 20));
-    let empty_mb = peak_mb(&server);
+    let empty_mb = server.data_bytes() >> 20;
     for (write, count) in [(&["HSET", "f"][..], "HLEN"), (&["RPUSH"], "LLEN"), (&["SADD"], "SCARD"), (&["ZADD", "1"], "ZCARD")]
     {
         for key in ["a", "b", "c"] {
