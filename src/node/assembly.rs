@@ -187,8 +187,7 @@ impl ControlPlane {
         match self.start(&mut node) {
             Ok(()) => {
                 let io = node.cores.shared.services.backend().name();
-                event!("started release {} with --io {io}: {}", env!("CARGO_PKG_VERSION"), node.listening);
-                event!("{summary}");
+                event!("started release {} with --io {io}: {}; {summary}", env!("CARGO_PKG_VERSION"), node.listening);
                 Ok(node)
             }
             // The program goes on, and must get its ports and its memory back. A memory file must get its items back.

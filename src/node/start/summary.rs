@@ -1,4 +1,4 @@
-//! The line of each start that says which items are evicted, which survive a restart, and who may connect.
+//! The end of the start's line in the log, which says which items are evicted, which survive a restart, and who may connect.
 //!
 //! Lives here: its words. Not here: the options behind them (`options`).
 
