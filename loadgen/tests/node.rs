@@ -326,8 +326,8 @@ fn miss_ratios_lie_between_what_every_cache_misses_and_what_must_not_be_missed()
             let server = &point["servers"][0];
             let (misses, resident) = (server["misses"].as_f64().unwrap(), server["resident_mib"].as_f64().unwrap());
             assert!(misses >= first && (share < 40.0 || misses <= first + 0.01), "{misses} of {first}: {said}");
-            // The kernel may drop pages of the program's code at any time. Without a calibration, the excess is above 20 MiB.
-            assert!((resident - 48.0).abs() <= 6.0 && server["refused"] == 0, "{said}");
+            // A node maps its code as it runs it, so two runs have differed by 6.5 MiB. Without a calibration, the excess is above 15 MiB.
+            assert!((resident - 48.0).abs() <= 12.0 && server["refused"] == 0, "{said}");
         }
     }
 }
