@@ -9,11 +9,13 @@
 //! ```
 //!
 //! Version 1 is read still: it is what lies in a `--data_dir` of before. Version 3 has the `pins` behind the records. Only a ring that has or had
-//! a pin writes it: older releases cannot read it, and so cannot join a ring whose owners they would get wrong.
+//! a pin writes it: older releases cannot read it, and so cannot join a ring whose owners they would get wrong. In the same way only a ring that
+//! has or had a setting writes version 4, which has `has pins u8 | pins | settings` behind the records.
 //!
 //! Lives here: writing, reading with bounds, digests. Not here: what may stand in a table (`table`).
 
 mod pins;
+mod settings;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -21,9 +23,10 @@ use super::table::{Record, Refusal, RingRecord, State, Table, Written};
 use crate::limits::MEMBER_RECORDS_MAX;
 use crate::placement::NodeId;
 
-/// The version of these bytes, without pins and with them.
+/// The version of these bytes: plain, with pins, and with settings.
 const VERSION: u8 = 2;
 const VERSION_PINS: u8 = 3;
+const VERSION_SETTINGS: u8 = 4;
 const FLAG_MOVING: u8 = 1;
 const FLAG_FRONT: u8 = 2;
 const FLAG_ZONE: u8 = 4;
@@ -33,7 +36,12 @@ const PACE_NONE: u32 = u32::MAX;
 /// The bytes of a table.
 pub fn encode(table: &Table) -> Vec<u8> {
     let ring = table.ring();
-    let mut output = vec![if table.pins.is_unused() { VERSION } else { VERSION_PINS }];
+    let (has_pins, has_settings) = (!table.pins.is_unused(), !table.settings.is_unused());
+    let mut output = vec![match () {
+        () if has_settings => VERSION_SETTINGS,
+        () if has_pins => VERSION_PINS,
+        () => VERSION,
+    }];
     output.extend_from_slice(&ring.ring_id.to_le_bytes());
     output.extend_from_slice(&ring.written.0.to_le_bytes());
     output.extend_from_slice(&ring.buckets.to_le_bytes());
@@ -43,8 +51,12 @@ pub fn encode(table: &Table) -> Vec<u8> {
     put_text(&ring.name, &mut output);
     output.extend_from_slice(&(table.records().len() as u16).to_le_bytes());
     table.records().for_each(|record| put_record(record, &mut output));
-    if !table.pins.is_unused() {
+    output.extend(has_settings.then_some(u8::from(has_pins)));
+    if has_pins {
         pins::write(&table.pins, &mut output);
+    }
+    if has_settings {
+        settings::write(&table.settings, &mut output);
     }
     output
 }
@@ -56,7 +68,7 @@ pub fn encode(table: &Table) -> Vec<u8> {
 pub fn decode(bytes: &[u8], now_ms: u64) -> Result<Table, Refusal> {
     let mut reader = Reader(bytes);
     let version = reader.u8()?;
-    if !(1..=VERSION_PINS).contains(&version) {
+    if !(1..=VERSION_SETTINGS).contains(&version) {
         return Err(Refusal::Garbled("another version"));
     }
     let mut ring = RingRecord::new(reader.u64()?, String::new(), 0, 0);
@@ -85,8 +97,11 @@ pub fn decode(bytes: &[u8], now_ms: u64) -> Result<Table, Refusal> {
         }
         table.put(record, now_ms)?;
     }
-    if version == VERSION_PINS {
+    if version == VERSION_PINS || (version == VERSION_SETTINGS && pins::read_flag(&mut reader)?) {
         table.pins = pins::read(&mut reader)?;
+    }
+    if version == VERSION_SETTINGS {
+        table.settings = settings::read(&mut reader)?;
     }
     if !reader.0.is_empty() {
         return Err(Refusal::Garbled("more than what it says"));

@@ -21,4 +21,5 @@ pub mod gossip;
 #[doc(hidden)]
 pub mod pins;
 pub mod seal;
+pub(crate) mod settings;
 pub mod table;

@@ -1,4 +1,4 @@
-//! The member table: a record for each member, for the last nodes that have gone, one for the ring, and its pins.
+//! The member table: a record for each member, for the last nodes that have gone, one for the ring, its pins and its settings.
 //!
 //! ```text
 //!   joining --> normal <--> leaving --> left          removed: from any, written by others          new join: epoch + 1, joining
@@ -28,6 +28,7 @@ use crate::placement::{NodeId, REDUNDANCY_MAX, WEIGHT_MAX};
 
 use super::codec;
 use super::pins::{PINS_MAX, PinRecord, Pins, Rule, Scope};
+use super::settings::{Setting, Settings};
 
 /// When something was written, by a hybrid logical clock: 48 bits of milliseconds and 16 of a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -151,7 +152,7 @@ impl Record {
         let text_bytes: usize = texts.iter().map(|text| text.len()).sum();
         let is_long = texts.iter().any(|text| text.len() > usize::from(u8::MAX));
         let printable = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
-        let latest = Written::at(now_ms.saturating_add(PEER_CLOCK_SKEW_MS_MAX + 1));
+        let latest = latest_written(now_ms);
         let what = match () {
             () if self.epoch == 0 || self.epoch > EPOCH_MAX => "an epoch that no node comes to",
             () if self.written >= latest => "a stamp of the future",
@@ -219,7 +220,7 @@ impl RingRecord {
     }
 
     fn check(&self, now_ms: u64) -> Result<(), Refusal> {
-        let latest = Written::at(now_ms.saturating_add(PEER_CLOCK_SKEW_MS_MAX + 1));
+        let latest = latest_written(now_ms);
         let is_possible = |copies: u8| (1..=REDUNDANCY_MAX).contains(&usize::from(copies));
         let what = match () {
             () if self.buckets == 0 => "a ring without buckets",
@@ -270,12 +271,13 @@ pub struct Table {
     ring: RingRecord,
     records: BTreeMap<NodeId, Record>,
     pub(super) pins: Pins,
+    pub(super) settings: Settings,
 }
 
 impl Table {
     /// A ring without nodes so far.
     pub fn new(ring: RingRecord) -> Self {
-        Self { ring, records: BTreeMap::new(), pins: Pins::default() }
+        Self { ring, records: BTreeMap::new(), pins: Pins::default(), settings: Settings::default() }
     }
 
     /// What it has of the ring.
@@ -335,6 +337,22 @@ impl Table {
         &self.pins
     }
 
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Writes a setting of all nodes. An empty value gives it back to their options.
+    ///
+    /// # Errors
+    /// It is beyond the bounds of a setting; nothing changed.
+    pub(crate) fn set(&mut self, name: &str, value: &str, now_ms: u64) -> Result<(), Refusal> {
+        let mut settings = self.settings.clone();
+        settings.put(name, &Setting { written: self.next_written(now_ms), value: value.into() });
+        refuse_ring(settings.impossible(latest_written(now_ms)))?;
+        self.settings = settings;
+        Ok(())
+    }
+
     /// Asks for another rule of a scope, or for none: a change as those of nodes are.
     ///
     /// # Errors
@@ -346,7 +364,7 @@ impl Table {
         }
         let mut pins = self.pins.clone();
         pins.ask(scope, rule, self.next_written(now_ms));
-        check_pins(&pins, now_ms)?;
+        refuse_ring(pins.impossible(latest_written(now_ms)))?;
         self.pins = pins;
         Ok(())
     }
@@ -369,7 +387,8 @@ impl Table {
         check_same("cluster", &ours.name, &theirs.name)?;
         check_same("number of buckets", &ours.buckets, &theirs.buckets)?;
         other.check(now_ms)?;
-        Ok(self.merge_all(other.records(), now_ms)? | self.ring.merge(&other.ring) | self.pins.merge(&other.pins))
+        let has_changed = self.merge_all(other.records(), now_ms)? | self.ring.merge(&other.ring);
+        Ok(has_changed | self.pins.merge(&other.pins) | self.settings.merge(&other.settings))
     }
 
     /// As `merge`, for one record.
@@ -419,13 +438,13 @@ impl Table {
     /// Names the first that is not.
     pub fn check(&self, now_ms: u64) -> Result<(), Refusal> {
         self.ring.check(now_ms)?;
-        check_pins(&self.pins, now_ms)?;
+        refuse_ring(self.pins.impossible(latest_written(now_ms)).or(self.settings.impossible(latest_written(now_ms))))?;
         self.records().try_for_each(|record| record.check(now_ms))
     }
 
     /// What the next record that this node writes is stamped with: above everything in the table.
     pub fn next_written(&self, now_ms: u64) -> Written {
-        let of_ring = self.ring.written.max(self.ring.paced).max(self.pins.written());
+        let of_ring = self.ring.written.max(self.ring.paced).max(self.pins.written()).max(self.settings.written());
         let greatest = self.records().map(|record| record.written).max().unwrap_or_default().max(of_ring);
         Written::at(now_ms).max(Written(greatest.0 + 1))
     }
@@ -441,9 +460,13 @@ impl Table {
     }
 }
 
-fn check_pins(pins: &Pins, now_ms: u64) -> Result<(), Refusal> {
-    let latest = Written::at(now_ms.saturating_add(PEER_CLOCK_SKEW_MS_MAX + 1));
-    pins.impossible(latest).map_or(Ok(()), |what| Err(Refusal::Impossible { id: "the ring".into(), what }))
+/// No node can have given this stamp yet.
+fn latest_written(now_ms: u64) -> Written {
+    Written::at(now_ms.saturating_add(PEER_CLOCK_SKEW_MS_MAX + 1))
+}
+
+fn refuse_ring(impossible: Option<&'static str>) -> Result<(), Refusal> {
+    impossible.map_or(Ok(()), |what| Err(Refusal::Impossible { id: "the ring".into(), what }))
 }
 
 /// Two rings must have this in common.
@@ -515,6 +538,10 @@ pub(super) mod tests {
             table.put(record, NOW_MS).unwrap();
         }
         table.pins = super::super::pins::tests::draw(random);
+        for _ in 0..random.below(3) {
+            let setting = Setting { written: Written(random.below(3)), value: random.pick(&["", "x", "y z"]).into() };
+            table.settings.put(random.pick(&["a", "b"]), &setting);
+        }
         table
     }
 

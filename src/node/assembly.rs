@@ -18,6 +18,7 @@ use super::control::{Action, ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
 use super::disk::{self, Keeper, MemoryFile, Stage};
 use super::options::ordered::OrderedOptions;
+use super::options::ring_settings::{self, DatabaseOptions, Named, RingSettings};
 use super::options::{Config, Options, pins};
 use super::redis::keyspace::Keyspace;
 use super::redis::server::cluster::watch::Watch as SlotsWatch;
@@ -27,6 +28,7 @@ use super::redis::{RedisState, pubsub, txn};
 use super::ring::listed::Listed;
 use super::ring::members::{self, Members, RingState};
 use super::ring::{self, RingPlan, survey};
+use super::ring_settings::Applier;
 use super::start::budget::Budget;
 use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
@@ -36,8 +38,6 @@ use super::{Handover, Node, admin, flash, ordered, rpc_server, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
-use crate::call::databases::ordered::OrderedKeys;
-use crate::call::databases::pins::Pinned;
 use crate::cluster::{Cluster, Restored};
 use crate::logging::event;
 use crate::observe::Observer;
@@ -58,42 +58,35 @@ use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
-    lower_clients(&mut config);
-    disk::redis_files::choose_data_dir(&mut config);
+    let given = complete_config(&mut config)?;
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let tls = tls.with_second_key(ring::secret::second_key(config.tls.settings.second_secret_file.as_deref())?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
     let security = ring::security(&config.options, tls.between_nodes())?;
     let check_behind = check_behind(&config, security)?;
     let sockets = Sockets::claim(&mut config)?;
-    let (is_cluster, settings) = (config.redis.is_cluster, config.redis.all_settings().collect());
-    let (is_closed_to_clients, keeps_losers) = (config.is_closed_to_clients, !config.jobs.kept.is_empty());
-    let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients, keeps_losers };
-    let (options, scripts, crossing) = (config.options.clone(), config.scripts, config.crossing);
-    let jobs = std::mem::take(&mut config.jobs);
-    let (pinned, ordered) = (config.pinned.clone(), config.ordered.clone());
+    let (scripts, crossing, jobs) = (config.scripts, config.crossing, std::mem::take(&mut config.jobs.jobs));
     let mut keeper = Keeper::open(config)?;
-    let mut admin = admin::prepare_with(&options, tls.of_admin(), sockets.take_probes())?;
-    admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
+    let mut admin = admin::prepare_with(&keeper.config().options, tls.of_admin(), sockets.take_probes())?;
+    admin.as_mut().map(|admin| admin.show_loading(&keeper.config().options, keeper.persistence())).transpose()?;
+    let settings = ring::settings::at_start(keeper.config(), &given, security)?;
+    keeper.take_settings(&settings);
+    let options = keeper.config().options.clone();
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) =
-        plan_ring(keeper.config(), security, (&pinned, &ordered.keys), io)?;
+        plan_ring(keeper.config(), security, &settings.compared, io)?;
     ring::upstream_rules::check_folders(&upstreams, plan.as_ref(), &options, security)?;
-    let arena = map_memory(&options, arena_bytes, &ordered)?;
+    let arena = map_memory(&options, arena_bytes, &keeper.config().ordered)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
-    let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
+    let shared = shared(keeper.config(), plan.as_ref());
     disk::open_flash(&mut keeper).map_err(StartError)?.map(|tier| shared.services.flash.set(tier));
-    keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
-    config::guard(keeper.config(), &shared.services);
-    if !keeper.config().redis.conf.is_on() {
-        shared.clock.keep_lifetimes();
-    }
+    apply_redis_options(keeper.config(), &shared);
     let ordered = ordered::prepare(keeper.config(), plan.as_ref(), &shared)?;
     shared.services.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
     scripts.apply(&shared.services.scripts.runs);
-    jobs.apply(&shared, &options);
+    keeper.config().jobs.apply(&jobs, &shared, &options);
     shared.services.crossing.get_or_init(|| crossing);
     users.install(&shared.services.users, view.is_some())?;
     shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
@@ -118,9 +111,40 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), flash: keeper.flash.clone(), sockets };
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
     let memory = Memory { arena, reserve_bytes };
-    let rest =
-        ControlPlane { options, settings, registry, plan, in_ring, memory, keeper, ordered, admin, requests, channels_sender };
+    let rest = ControlPlane {
+        options,
+        given,
+        settings,
+        registry,
+        plan,
+        in_ring,
+        memory,
+        keeper,
+        ordered,
+        admin,
+        requests,
+        channels_sender,
+    };
     rest.complete(cores, threads, handover, listening)
+}
+
+/// Adds what the machine and the data folder decide. Returns the ring's settings as the options gave them.
+fn complete_config(config: &mut Config) -> Result<Named, StartError> {
+    lower_clients(config);
+    disk::redis_files::choose_data_dir(config);
+    // Wrong values get their own sentences first.
+    config::check(config)?;
+    let given = ring_settings::given(config);
+    ring::settings::of_folder(config, &given)?.configure(config);
+    Ok(given)
+}
+
+fn apply_redis_options(config: &Config, shared: &Shared) {
+    config.redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
+    config::guard(config, &shared.services);
+    if !config.redis.conf.is_on() {
+        shared.clock.keep_lifetimes();
+    }
 }
 
 fn lower_clients(config: &mut Config) {
@@ -150,8 +174,9 @@ fn check_behind(config: &Config, security: Security) -> Result<impl Fn(usize) ->
 /// The parts of a node that start when its cores listen.
 struct ControlPlane {
     options: Options,
-    /// The directives and `--redis_config`.
-    settings: Vec<(String, String)>,
+    /// The values of the node's own options, and those under its ring's table.
+    given: Named,
+    settings: RingSettings,
     registry: &'static Registry,
     plan: Option<RingPlan>,
     in_ring: Budget,
@@ -173,14 +198,13 @@ impl ControlPlane {
             published: Arc::new(RingState::new(view).with_caller(caller, &cores).with_options(&self.keeper.config().ring)),
             cores,
             threads,
-            ordered: None,
+            ordered: Arc::default(),
             control: None,
             admin: None,
             address: options.addresses.first().copied(),
             listening,
             tuning_hint: None,
             job_threads: Default::default(),
-            groups_watch: None,
             flash_watch: None,
         };
         let summary = summary::line(self.keeper.config(), &node.cores.shared);
@@ -201,14 +225,28 @@ impl ControlPlane {
     }
 
     fn start(self, node: &mut Node) -> Result<(), StartError> {
-        let Self { options, settings, registry, plan, in_ring, memory, keeper, ordered, admin, requests, channels_sender } =
-            self;
+        let Self {
+            options,
+            given,
+            settings,
+            registry,
+            plan,
+            in_ring,
+            memory,
+            keeper,
+            ordered,
+            admin,
+            requests,
+            channels_sender,
+        } = self;
         let (cores, published, persistence) = (&node.cores, &node.published, keeper.persistence());
         let caller = published.rpc_client().map(|client| client.caller.clone());
-        let fixed_settings = keeper.config().fixed_settings();
+        let config = keeper.config().clone();
+        let (fixed_settings, redis_settings) = (config.fixed_settings(), Vec::from_iter(config.redis.all_settings()));
         node.handover.keeper = keeper.spawn(cores.clone())?;
-        node.ordered = ordered.map(|ordered| ordered.start(cores, &options, plan.as_ref(), registry)).transpose()?;
-        node.groups_watch = ordered::watch::Watch::start(cores, published)?;
+        ordered
+            .map(|ordered| node.ordered.start(ordered, cores, published, (&options, plan.as_ref()), registry))
+            .transpose()?;
         node.flash_watch = flash::troubles::Watch::start(&cores.shared)?;
         node.job_threads.start(cores, &Routes::new(options.cores, options.buckets), registry)?;
         tls::start(&cores.shared, &cores.inboxes)?;
@@ -223,7 +261,11 @@ impl ControlPlane {
             txn::start_with(requests.together, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
         let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
         super::ring::clock_steps::watch(&cores.shared, published);
-        start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
+        let applier = plan.clone().map(|plan| {
+            let (cores, published, persistence) = (cores.clone(), published.clone(), persistence.clone());
+            Applier { cores, published, persistence, ordered: node.ordered.clone(), registry, plan, config, given, settings }
+        });
+        start_members(requests.members, begin.zip(applier), cores.clone(), published.clone(), &options)?;
         let facts = Arc::new(Facts {
             shared: cores.shared.clone(),
             memory: memory.clone(),
@@ -248,7 +290,7 @@ impl ControlPlane {
         if cfg!(feature = "planted_faults") && std::env::var_os("PBCACHE_LATE_FAILURE").is_some() {
             return Err(StartError("a planted failure ends the start.".into()));
         }
-        node.control = Some(start_control(control, &settings, requests.control, actions)?);
+        node.control = Some(start_control(control, &redis_settings, requests.control, actions)?);
         let endings = published.clone();
         node.handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))
     }
@@ -283,7 +325,6 @@ fn check(config: &Config) -> Result<Backend, StartError> {
     if !config.ring.placement.choose() {
         return Err(StartError("another node of this process has another --placement; give all of them the same.".into()));
     }
-    config::check(config)?;
     disk::redis_files::check(config).map_err(StartError)?;
     let is_in_ring = !options.joins.is_empty() || !options.ringnodes.is_empty();
     if config.needs_node_secret() && is_in_ring && options.cluster_secret_file.is_none() {
@@ -326,11 +367,12 @@ fn reported(mut options: Options, has_admin: bool) -> Options {
 fn plan_ring(
     config: &Config,
     security: Security,
-    (pinned, ordered): (&Pinned, &OrderedKeys),
+    compared: &DatabaseOptions,
     io: Backend,
 ) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
     let options = &config.options;
-    let plan = ring::plan_with(options, &config.ring, security, ordered::ring::digest(pinned, ordered))?;
+    let (properties, digest) = (compared.properties.clone(), ordered::ring::digest(&compared.pinned, &compared.ordered.keys));
+    let plan = ring::plan_with(&Options { properties, ..options.clone() }, &config.ring, security, digest)?;
     seed_collections(options, plan.as_ref());
     let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
     if is_ring && io == Backend::Streams {
@@ -368,22 +410,12 @@ fn map_memory(options: &Options, arena_bytes: usize, ordered: &OrderedOptions) -
         .map_err(|error| StartError(format!("--memory_size {} cannot be mapped ({error}); lower it.", options.memory_mb)))
 }
 
-/// How a node meets its clients.
-#[derive(Clone, Copy)]
-struct Modes {
-    /// It speaks as a Redis cluster.
-    is_cluster: bool,
-    is_embedded: bool,
-    is_closed_to_clients: bool,
-    /// Some database has `--conflicts keep`.
-    keeps_losers: bool,
-}
-
 /// What the cores share.
-fn shared(options: &Options, plan: Option<&RingPlan>, modes: Modes, pinned: Pinned, ordered: OrderedKeys) -> Arc<Shared> {
+fn shared(config: &Config, plan: Option<&RingPlan>) -> Arc<Shared> {
+    let options = &config.options;
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
-    (services.is_embedded, services.is_closed_to_clients) = (modes.is_embedded, modes.is_closed_to_clients);
+    (services.is_embedded, services.is_closed_to_clients) = (config.is_embedded, config.is_closed_to_clients);
     services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),
@@ -393,10 +425,9 @@ fn shared(options: &Options, plan: Option<&RingPlan>, modes: Modes, pinned: Pinn
         databases: Box::leak(Box::new(
             Databases::with(options.properties.iter().copied())
                 .limited_to(options.databases)
-                .in_cluster(modes.is_cluster)
-                .with_pinned(pinned)
-                .keeping_losers(modes.keeps_losers)
-                .with_ordered(ordered),
+                .in_cluster(config.redis.is_cluster)
+                .with_pinned(config.pinned.clone())
+                .with_ordered(config.ordered.keys.clone()),
         )),
         listening: AtomicU32::new(options.cores.into()),
         leaving: AtomicBool::new(false),
@@ -415,13 +446,14 @@ fn look_at_machine(options: &Options) -> (Option<String>, Vec<Finding>) {
 /// Starts the thread that takes orders: the actor of the member table, or its stand-in where the ring is an explicit list.
 fn start_members(
     requests: Receiver<MembersRequest>,
-    begin: Option<members::MembersConfig>,
+    begin: Option<(members::MembersConfig, Applier)>,
     cores: Cores,
     published: Arc<RingState>,
     options: &Options,
 ) -> Result<(), StartError> {
-    if let Some(begin) = begin {
+    if let Some((begin, applier)) = begin {
         let mut members = Members::new(begin, cores, published);
+        members.settings = Some(Box::new(applier));
         return start_thread("pbcache-members", move || members.run(&requests));
     }
     let Some((view, client)) = published.view().zip(published.rpc_client().cloned()) else { return Ok(()) };

@@ -12,6 +12,7 @@
 //! | `flash` | the files of the flash tier, and its statistics | |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | a command about the disk |
 //! | `ordered` | ordered databases: their start, folder, statistics and log lines | |
+//! | `ring_settings` | the effect of the member table's settings on a running node | a setting of the whole ring |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
 //! | [`memcached`] | `stats`, `watch`, `lru_crawler` and their relatives | a group of `stats` |
 //! | [`redis`] | INFO, CONFIG, SCAN, pub/sub, transactions, blocked clients | a Redis command about the node |
@@ -37,6 +38,7 @@ pub mod options;
 mod ordered;
 pub mod redis;
 pub mod ring;
+mod ring_settings;
 pub(crate) mod rpc_server;
 pub mod start;
 mod state;
@@ -72,8 +74,7 @@ pub struct Node {
     pub(crate) cores: Cores,
     threads: Vec<JoinHandle<Result<(), String>>>,
     job_threads: control::jobs::JobThreads,
-    ordered: Option<ordered::Running>,
-    groups_watch: Option<ordered::watch::Watch>,
+    ordered: Arc<ordered::Threads>,
     flash_watch: Option<flash::troubles::Watch>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
@@ -223,7 +224,7 @@ impl Node {
         self.leave();
         ordered::ring::hand_over(&self.cores.shared);
         control::upstream_writes::drain(&self.cores);
-        self.groups_watch.take().into_iter().for_each(ordered::watch::Watch::stop);
+        self.ordered.stop_watching();
         self.flash_watch.take().into_iter().for_each(flash::troubles::Watch::stop);
         self.hand_out();
         let Handover { keeper, drained, memory_file, flash, sockets } = self.handover;
@@ -242,7 +243,7 @@ impl Node {
             }
         }
         result = result.and(flash.map_or(Ok(()), |flash| flash.rescue()));
-        self.ordered.take().into_iter().for_each(|ordered| ordered.stop(&self.cores.shared));
+        self.ordered.stop(&self.cores.shared);
         self.job_threads.stop(&self.cores);
         self.cores.shared.services.upstreams.stop();
         drop(self.cores);

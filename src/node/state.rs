@@ -18,6 +18,7 @@ use super::ring::members::RingState;
 use super::start::log_level;
 use super::users::Editor;
 use super::users::figures::Counts;
+use crate::call::databases::Properties;
 use crate::command::Reply;
 use crate::engine::{DISK_FAILED, Statistics};
 use crate::metrics::Counters;
@@ -124,6 +125,18 @@ impl NodeState {
             fixed_settings: Vec::new(),
             watch_totals,
         }
+    }
+
+    /// The options, with the changes that the ring's settings and `maxmemory-policy` have made.
+    pub(super) fn present_options(&self) -> Options {
+        let shared = &self.cores.shared;
+        let (policy, mut options) = (shared.services.settings.control().policy, self.options.clone());
+        if !policy.is_empty() {
+            options.evictions_disabled = !policy.starts_with("allkeys-");
+        }
+        let properties = (0..options.databases).map(|number| (number, shared.databases.properties_of(number)));
+        options.properties = properties.filter(|(_, how)| *how != Properties::default()).collect();
+        options
     }
 
     /// The way to change the users.

@@ -9,11 +9,12 @@
 //! Only the leader executes. The log carries the results, so time, random numbers and a later release cannot make two copies differ.
 //!
 //! A turn of the owner: `set_time`; any of `submit`, `handle_*` and `tick`; `flush`; then it takes `outputs`, `poll_save` and `answers`.
+//! An owner that has called `work_in_steps` also takes `poll_job`, and begins the next turn at once while `has_work`.
 //!
 //! Lives here: this door. In reading order: `places`, `client`, `state_machine::request`, `consensus::{leader, thrifty}`,
 //! `state_machine`, `state_machine::sessions`, `consensus::{group, elections, log, membership, peers, host, wire}`,
-//! `consensus::{prefetch, codec, snapshot_transfer, wal}`, `state_machine::memory`, `status`. Not here: the thread, its sockets
-//! and its files (`runtime`).
+//! `consensus::{compaction, jobs, loading, prefetch, codec, snapshot_transfer, wal}`, `state_machine::memory`, `status`.
+//! Not here: the thread, its sockets and its files (`runtime`).
 //! Raft is that of TiKV (raft-rs); Ongaro's dissertation describes it.
 
 mod client;
@@ -32,12 +33,14 @@ pub use self::consensus::elections::TICK_MS;
 use self::consensus::group::{Group, Lineage, Replica};
 use self::consensus::host::Host;
 pub use self::consensus::host::Options;
-pub use self::consensus::wal::{Restored, Save};
+#[doc(hidden)]
+pub use self::consensus::jobs::{Finished, Job};
+pub use self::consensus::wal::{NeededSaves, Restored, Save};
 use self::consensus::wire::{Beacon, Message};
 pub use self::mistakes::Mistake;
 use self::places::groups_in;
 pub use self::places::{GROUPS_COUNT, Node, Places, group_of};
-pub(crate) use self::state_machine::memory::address_bytes;
+pub(crate) use self::state_machine::memory::{address_bytes, full_bytes};
 pub use self::state_machine::request::write_command;
 pub(crate) use self::state_machine::request::write_home;
 pub use self::status::{CopyStatus, GroupStatus, Status};
@@ -53,6 +56,8 @@ pub struct Keyspace {
     touched: u64,
     /// Groups that wait for a save.
     saving: u64,
+    /// Groups whose state machine is being loaded.
+    loading: u64,
     /// Groups that this node leads, and that lie on their hosts.
     settled: u64,
     /// The last beacon, and when the next one is due.
@@ -69,7 +74,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// The memory cannot be mapped.
-    pub fn new(options: Options, Restored(mut restored): Restored, now: Timestamp, at: Monotonic) -> std::io::Result<Self> {
+    pub fn new(options: Options, mut restored: Restored, now: Timestamp, at: Monotonic) -> std::io::Result<Self> {
         let (memory, (places, bulk, saves, scratch)) =
             (state_machine::memory::Memory::new(options.memory_bytes)?, Default::default());
         let peers = consensus::peers::Peers::new();
@@ -82,6 +87,10 @@ impl Keyspace {
             bulk,
             saves,
             memory,
+            jobs: Default::default(),
+            step_bytes: usize::MAX,
+            budget_bytes: usize::MAX,
+            owed_bytes: 0,
             is_stopping: false,
             is_disk_short: false,
             refuses_field_expiry: false,
@@ -92,11 +101,14 @@ impl Keyspace {
         host.peers.handle_link(host.options.node, true, at);
         let count = host.options.groups_count;
         Ok(Self {
-            groups: (0..count).map(|number| Group::new(number, restored.remove(&number).unwrap_or_default(), &host)).collect(),
+            groups: (0..count)
+                .map(|number| Group::new(number, restored.replicas.remove(&number).unwrap_or_default(), &host))
+                .collect(),
             outstanding: Outstanding::new(count),
             host,
             touched: u64::MAX,
             saving: 0,
+            loading: 0,
             settled: 0,
             beacon: Default::default(),
             ticks_count: 0,
@@ -104,6 +116,34 @@ impl Keyspace {
             is_halted: false,
             own_input: Vec::new(),
         })
+    }
+
+    /// From now on a turn loads and saves only about this many bytes of a large group, and leaves its snapshots to jobs.
+    #[doc(hidden)]
+    pub fn work_in_steps(&mut self, step_bytes: usize) {
+        (self.host.step_bytes, self.host.budget_bytes) = (step_bytes, step_bytes);
+    }
+
+    /// The next job for another thread. `handle_finished` follows.
+    #[doc(hidden)]
+    pub fn poll_job(&mut self) -> Option<Job> {
+        self.host.jobs.waiting.pop_front()
+    }
+
+    /// Takes the result of a job.
+    #[doc(hidden)]
+    pub fn handle_finished(&mut self, Finished { group, snapshot }: Finished) {
+        if let Some(group) = group {
+            self.host.jobs.is_replaying = false;
+            self.groups[usize::from(group)].handle_replayed(snapshot);
+            self.touched |= 1 << group;
+        }
+    }
+
+    /// Whether the next turn has work even if nothing happens.
+    #[doc(hidden)]
+    pub fn has_work(&self) -> bool {
+        self.loading != 0
     }
 
     /// A turn begins. `at` never goes back.
@@ -178,7 +218,7 @@ impl Keyspace {
             Some((_, Message::Piece { is_last, bytes })) => {
                 self.host.peers.send(node, 0, &Message::PieceTaken);
                 if let Some(whole) = self.host.bulk.handle_piece(node, bytes, is_last)? {
-                    Message::read(&whole)?.into_iter().for_each(|(group, message)| self.handle(node, group, message));
+                    Message::read_shared(&whole)?.into_iter().for_each(|(group, message)| self.handle(node, group, message));
                 }
             }
             Some((group, message)) => self.handle(node, group, message),
@@ -245,6 +285,7 @@ impl Keyspace {
 
     /// Ends a turn.
     pub fn flush(&mut self) {
+        self.touched |= self.loading;
         loop {
             self.outstanding.send(&mut self.host);
             self.take_own_input();
@@ -255,6 +296,8 @@ impl Keyspace {
             for group in groups_in(std::mem::take(&mut self.touched)).take_while(|group| *group < count) {
                 self.groups[usize::from(group)].flush(&mut self.host);
                 self.saving |= u64::from(self.groups[usize::from(group)].waits_for_disk()) << group;
+                self.loading &= !(1 << group);
+                self.loading |= u64::from(self.groups[usize::from(group)].is_loading()) << group;
                 self.review_beacon_of(group);
             }
             if self.host.at >= self.beacon.1 {
@@ -262,6 +305,7 @@ impl Keyspace {
                 self.host.peers.send_to_all(&Message::Beacon(self.beacon.0));
             }
             if !self.take_own_input() && !self.outstanding.has_unsent() {
+                self.host.budget_bytes = self.host.step_bytes.saturating_add(std::mem::take(&mut self.host.owed_bytes));
                 return;
             }
         }
@@ -296,7 +340,7 @@ impl Keyspace {
             served,
             settled: self.settled & served,
             is_full: host.memory.is_full(),
-            is_stopping: host.is_stopping || self.is_disk_stalled,
+            is_stopping: host.is_stopping || self.is_disk_stalled || self.loading != 0,
             is_halted: self.is_halted,
         }
     }
@@ -316,9 +360,13 @@ impl Keyspace {
         self.host.saves.poll()
     }
 
-    /// Puts all of a group into the next save, so that the disk may drop its earlier ones. Behind `flush`.
-    pub fn save_anew(&mut self, group: u8) {
-        self.groups.get(usize::from(group)).into_iter().for_each(|group| group.save_base(&mut self.host));
+    /// Puts all of a group into the next save, so that the disk may drop its earlier ones. Behind `flush`. After `work_in_steps`,
+    /// a large group takes several saves.
+    pub fn save_anew(&mut self, number: u8) {
+        if let Some(group) = self.groups.get_mut(usize::from(number)) {
+            group.save_anew(&mut self.host);
+            self.saving |= u64::from(group.waits_for_disk()) << number;
+        }
     }
 
     /// While the disk takes nothing, as when it is full, no other node asks this one to lead.

@@ -161,7 +161,8 @@ pub(super) fn of(groups: &[Group], host: &Host) -> Status {
 fn of_group(group: &Group, host: &Host) -> GroupStatus {
     let (hosts, voters, me) = (host.places.hosts(group.number), host.places.voters(group.number), host.options.node);
     let members = if voters.contains(&me) { &group.members.voters } else { &group.members.learners };
-    let is_in_place = members.contains(&host.options.voter) && group.members.voters.len() <= voters.len() && !group.is_damaged;
+    let is_whole = !group.is_damaged && !group.is_loading();
+    let is_in_place = members.contains(&host.options.voter) && group.members.voters.len() <= voters.len() && is_whole;
     let is_awaited = hosts.contains(&me) && !is_in_place;
     let leader = host.peers.leader(group.number).and_then(|node| Some((node, host.peers.beacon(node, host.at)?)));
     GroupStatus {

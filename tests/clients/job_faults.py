@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Queue libraries at their default URL, on a ring of `--use queue` whose nodes are killed, stopped and cut off.
+"""Queue libraries at their default URL, on a ring of `--use queue` whose nodes are killed, stopped, cut off, slowed and restarted.
 
     NODE_PATH=target/clients/npm/node_modules target/clients/venv/bin/python tests/clients/job_faults.py PBCACHE [--jobs N]
 
@@ -8,7 +8,7 @@ The libraries run one after the other, each on a new ring, behind a load balance
     queued N      the library has acknowledged it            ran N      a worker has run it
     error TEXT    the library has raised an error            retried N  the same, and the library says that this is its own retry
 
-A job that was queued must run. An error is no failure, unless it refuses a command.
+A job that was queued must run. An error is no failure, unless it refuses a command. With `--valkey`, the same runs on Valkey with Sentinel.
 """
 
 import argparse
@@ -24,6 +24,7 @@ import tempfile
 from pathlib import Path
 
 from locks import NODES, Ring, becomes, end, spawn
+from sentinel_ring import SentinelRing
 
 WORKERS = Path(__file__).resolve().parent / "workers"
 WORKERS_COUNT = 4
@@ -36,7 +37,7 @@ LIBRARIES = {
     "Celery": {role: [sys.executable, WORKERS / "python.py", "celery", role] for role in ("produce", "work")},
     "rq": {role: [sys.executable, WORKERS / "python.py", "rq", role] for role in ("produce", "work")},
 }
-FAULTS = ["kill", "stop", "cut", "cut and kill", "kill all"]
+FAULTS = ["kill", "stop", "cut", "slow", "cut and kill", "kill all", "rolling restart"]
 REFUSAL = re.compile(r"CROSSSLOT|OOM|NOSCRIPT|EXECABORT|not allowed|unknown command")
 
 
@@ -98,7 +99,7 @@ class Tally:
 async def play(options, name):
     choices, tally, faults_count = random.Random(options.seed), Tally(), 0
     async with contextlib.AsyncExitStack() as stack:
-        ring = QueueRing(options, Path(stack.enter_context(tempfile.TemporaryDirectory())), has_disks=True)
+        ring = (SentinelRing if options.valkey else QueueRing)(options, Path(stack.enter_context(tempfile.TemporaryDirectory())), has_disks=True)
         stack.push_async_callback(ring.close)
         await ring.open()
         targets = itertools.cycle(NODES)
@@ -131,6 +132,7 @@ def main():
     parser.add_argument("--faults", default=",".join(FAULTS), help="these, in turn")
     parser.add_argument("--seed", type=int, default=int(os.environ.get("SIMULATION_FIRST", "0")))
     parser.add_argument("--port", type=int, default=24620, help="the first of 12 free ports")
+    parser.add_argument("--valkey", help="the path of valkey-server, which then replaces pbcache")
     parser.add_argument("--options", default="", help="more options for the nodes")
     options = parser.parse_args()
     print("| library | faults | jobs queued | lost | run twice | retried by the library |\n|---|---|---|---|---|---|")

@@ -38,6 +38,8 @@ HOLDERS = {
 NODES = range(3)
 ROUND_S = 300
 PATIENCE_S = 60
+# The delay of each piece from or to a slow node.
+SLOW_S = 0.2
 # A server's clock counts whole milliseconds and may be slewed. Redlock's own allowance is the same: 1% of the lease, and 2 ms.
 LEASE_MS, DRIFT_MS = 3000, 32
 REFUSAL = re.compile(r"^ResponseError|^ClusterCrossSlotError|^ReplyError: (ERR|CROSSSLOT)")
@@ -74,7 +76,7 @@ class Ring:
         self.options, self.folder, self.has_disks = options, folder, has_disks
         self.ports = [options.port + node for node in NODES]
         self.ways = {way: asyncio.Event() for way in itertools.permutations(NODES, 2)}
-        self.nodes, self.proxies, self.connections = {}, [], set()
+        self.nodes, self.proxies, self.connections, self.slow_node = {}, [], set(), None
 
     def port(self, source, target):
         return self.ports[target] + (0 if source == target else len(NODES) * (1 + source))
@@ -98,20 +100,28 @@ class Ring:
         await asyncio.gather(*self.connections)
 
     async def join(self, source, target, near_reader, near_writer):
-        async def copy(reader, writer, way):
+        await self.relay((source, target), ("127.0.0.1", self.ports[target]), near_reader, near_writer)
+
+    async def relay(self, way, far, near_reader, near_writer):
+        """Passes a connection on to the address `far`. Faults reach it only if it goes one of the `ways`."""
+
+        async def copy(reader, writer, is_open):
             with contextlib.suppress(OSError), contextlib.closing(writer):
-                while (piece := await reader.read(1 << 16), await way.wait())[0]:
+                while (piece := await reader.read(1 << 16), is_open and await is_open.wait())[0]:
+                    if is_open and self.slow_node in way:
+                        await asyncio.sleep(SLOW_S)
                     writer.write(piece)
                     await writer.drain()
 
         self.connections.add(asyncio.current_task())
         with contextlib.suppress(OSError), contextlib.closing(near_writer):
-            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.ports[target])
-            there, back = self.ways[source, target], self.ways[target, source]
+            far_reader, far_writer = await asyncio.open_connection(*far)
+            there, back = self.ways.get(way), self.ways.get(way and way[::-1])
             await asyncio.gather(copy(near_reader, far_writer, there), copy(far_reader, near_writer, back))
         self.connections.remove(asyncio.current_task())
 
     def heal(self):
+        self.slow_node = None
         for way in self.ways.values():
             way.set()
 
@@ -153,6 +163,15 @@ class Ring:
             for way in filter(lambda way: node in way, self.ways):
                 self.ways[way].clear()
             await asyncio.sleep(seconds)
+        if fault == "slow":
+            self.slow_node = node
+            await asyncio.sleep(2 * seconds)
+        if fault == "rolling restart":
+            for victim in NODES:
+                await self.wait_until_whole()
+                self.nodes[victim].send_signal(signal.SIGTERM)
+                await self.nodes[victim].wait()
+                await self.start(victim)
         if fault == "stop":
             self.nodes[node].send_signal(signal.SIGSTOP)
             await asyncio.sleep(seconds)

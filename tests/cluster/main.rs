@@ -21,6 +21,7 @@ mod partition;
 mod records;
 mod redis;
 mod releases;
+mod settings;
 mod settling;
 mod strangers;
 mod tls;

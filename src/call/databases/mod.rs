@@ -19,10 +19,10 @@ pub(crate) mod pins;
 pub(crate) mod records;
 
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
-use self::ordered::OrderedKeys;
+use self::ordered::{OrderedKeys, SharedOrderedKeys};
 use self::pins::Pinned;
 use crate::key::{self, TOGETHER};
 use crate::limits::DATABASES_MAX;
@@ -33,13 +33,13 @@ use crate::sync::lock;
 pub struct Databases {
     places: [AtomicU8; COUNT_MAX],
     /// By id: whether the database's items stay until they are deleted or expire.
-    kept: [bool; COUNT_MAX],
+    kept: [AtomicBool; COUNT_MAX],
     /// `--databases`.
     pub(crate) count: u8,
     /// `--redis_cluster`.
     is_cluster: bool,
     pub(crate) pinned: Pinned,
-    pub(crate) ordered: OrderedKeys,
+    pub(crate) ordered: SharedOrderedKeys,
     /// The node has admitted another node to its ring, so the numbers are fixed. Locked during a `SWAPDB`.
     has_company: Mutex<bool>,
 }
@@ -93,25 +93,28 @@ impl Databases {
         }
         Self {
             places,
-            kept: [false; COUNT_MAX],
+            kept: [const { AtomicBool::new(false) }; COUNT_MAX],
             count: super::DATABASES_USUAL,
             is_cluster: false,
             pinned: Pinned::NONE,
-            ordered: OrderedKeys::NONE,
+            ordered: SharedOrderedKeys::new(OrderedKeys::NONE),
             has_company: Mutex::new(false),
         }
     }
 
     /// Creates a map in which these numbers have these properties. The numbers must be below `limits::DATABASES_MAX`.
     pub fn with(properties: impl IntoIterator<Item = (u8, Properties)>) -> Self {
-        let mut databases = Self::new();
-        for (number, Properties { is_together, is_kept }) in properties {
-            assert!(number < DATABASES_MAX);
-            let place = if is_together { TOGETHER + number } else { number };
-            databases.places[usize::from(number)] = AtomicU8::new(place);
-            databases.kept[usize::from(place)] = is_kept;
-        }
+        let databases = Self::new();
+        properties.into_iter().for_each(|(number, properties)| databases.set_properties(number, properties));
         databases
+    }
+
+    /// Gives a database that has no keys these properties. The engines must then be told by `Engine::number`.
+    pub(crate) fn set_properties(&self, number: u8, Properties { is_together, is_kept }: Properties) {
+        assert!(number < DATABASES_MAX);
+        let place = if is_together { TOGETHER + number } else { number };
+        self.kept[usize::from(place)].store(is_kept, Relaxed);
+        self.places[usize::from(number)].store(place, Relaxed);
     }
 
     /// Gives these databases the ids of pinned databases.
@@ -123,15 +126,14 @@ impl Databases {
         Self { pinned, ..self }
     }
 
-    /// Sets whether the losers of conflicts are exempt from eviction.
-    pub(crate) fn keeping_losers(mut self, are_kept: bool) -> Self {
-        self.kept[usize::from(key::losers::PLACE)] = are_kept;
-        self
+    /// Exempts the losers of conflicts from eviction. The engines must then be told by `Engine::number`.
+    pub(crate) fn keep_losers(&self) {
+        self.kept[usize::from(key::losers::PLACE)].store(true, Relaxed);
     }
 
     /// Marks these databases as ordered.
     pub(crate) fn with_ordered(self, ordered: OrderedKeys) -> Self {
-        Self { ordered, ..self }
+        Self { ordered: SharedOrderedKeys::new(ordered), ..self }
     }
 
     /// Whether a number maps to a pinned database. Such a number is never remapped, because pins and prefixes name it.
@@ -193,12 +195,12 @@ impl Databases {
     /// Whether the items of the database with this id are never evicted.
     #[inline]
     pub fn is_kept(&self, place: u8) -> bool {
-        self.kept[usize::from(place)]
+        self.kept[usize::from(place)].load(Relaxed)
     }
 
     /// Whether the items of some database are never evicted.
     pub fn keep_any(&self) -> bool {
-        self.kept.contains(&true)
+        self.kept.iter().any(|is_kept| is_kept.load(Relaxed))
     }
 
     /// Returns the current properties of the database with this number.

@@ -5,6 +5,8 @@
 //! (`node::options`).
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -41,7 +43,7 @@ impl OrderedKeys {
     }
 
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub const fn is_on(&self) -> bool {
         self.numbers != 0
     }
 
@@ -87,5 +89,50 @@ impl OrderedKeys {
     pub fn digest(&self) -> u64 {
         let words = format!("{} {} {}", self.numbers, self.copies, self.prefixes.join(" "));
         if self.is_on() { xxh3_64(words.as_bytes()).max(1) } else { 0 }
+    }
+}
+
+/// The ordered databases of a running node, to which its ring may add some. Readers take no lock, so each former state stays.
+#[derive(Debug)]
+pub(crate) struct SharedOrderedKeys {
+    is_on: AtomicBool,
+    keys: OrderedKeys,
+    next: OnceLock<Box<SharedOrderedKeys>>,
+}
+
+impl SharedOrderedKeys {
+    pub const fn new(keys: OrderedKeys) -> Self {
+        Self { is_on: AtomicBool::new(keys.is_on()), keys, next: OnceLock::new() }
+    }
+
+    /// Every request asks this, so it costs one load.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+
+    /// Only one thread may call this.
+    pub fn replace(&self, keys: OrderedKeys) {
+        let is_on = keys.is_on();
+        _ = self.latest().next.set(Box::new(Self::new(keys)));
+        self.is_on.store(is_on, Relaxed);
+    }
+
+    #[inline]
+    fn latest(&self) -> &Self {
+        let mut latest = self;
+        while let Some(next) = latest.next.get() {
+            latest = next;
+        }
+        latest
+    }
+}
+
+impl std::ops::Deref for SharedOrderedKeys {
+    type Target = OrderedKeys;
+
+    #[inline]
+    fn deref(&self) -> &OrderedKeys {
+        &self.latest().keys
     }
 }

@@ -5,9 +5,9 @@
 //! Lives here: this record, and `--conflicts`. Not here: the verdict (`conflicts`), `stats conflicts` (`node::memcached::jobs`).
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::key::database_of;
 use crate::statistic::{self, Statistic};
@@ -16,9 +16,10 @@ use crate::statistic::{self, Statistic};
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Conflicts {
-    policy: OnceLock<Policy>,
-    /// The ids of the databases whose losers are kept.
-    kept_places: OnceLock<Vec<u8>>,
+    /// The databases whose keys are deleted after a conflict, and those whose losers are kept.
+    reloaded_places: Places,
+    kept_places: Places,
+    hides_keys: AtomicBool,
     found: AtomicU64,
     kept: AtomicU64,
     not_kept: AtomicU64,
@@ -29,10 +30,27 @@ pub struct Conflicts {
     latest: Mutex<Latest>,
 }
 
-#[derive(Debug)]
-struct Policy {
-    reloaded_places: Vec<u8>,
-    hides_keys: bool,
+/// A set of databases, with a bit for each place.
+#[derive(Debug, Default)]
+struct Places([AtomicU64; 4]);
+
+impl Places {
+    fn set(&self, places: &[u8]) {
+        for (index, word) in (0..).zip(&self.0) {
+            word.store(
+                places.iter().filter(|place| *place / 64 == index).fold(0, |bits, place| bits | 1 << (place % 64)),
+                Relaxed,
+            );
+        }
+    }
+
+    fn has(&self, place: u8) -> bool {
+        self.0[usize::from(place / 64)].load(Relaxed) >> (place % 64) & 1 != 0
+    }
+
+    fn has_any(&self) -> bool {
+        self.0.iter().any(|word| word.load(Relaxed) != 0)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -106,14 +124,15 @@ pub(crate) struct Conflict {
 }
 
 impl Conflicts {
-    /// Says once of which databases, by their places, the keys are deleted after a conflict, and whether the log may name keys.
+    /// Says of which databases, by their places, the keys are deleted after a conflict, and whether the log may name keys.
     pub fn configure(&self, reloaded_places: Vec<u8>, hides_keys: bool) {
-        self.policy.get_or_init(|| Policy { reloaded_places, hides_keys });
+        self.reloaded_places.set(&reloaded_places);
+        self.hides_keys.store(hides_keys, Relaxed);
     }
 
-    /// Says once of which databases, by their places, the losers of conflicts are kept.
+    /// Says of which databases, by their places, the losers of conflicts are kept.
     pub fn keep(&self, places: Vec<u8>) {
-        self.kept_places.get_or_init(|| places);
+        self.kept_places.set(&places);
     }
 
     /// The losers that were not kept since the start.
@@ -152,19 +171,19 @@ impl Conflicts {
     }
 
     pub(crate) fn reloads(&self, place: u8) -> bool {
-        self.policy.get().is_some_and(|policy| policy.reloaded_places.contains(&place))
+        self.reloaded_places.has(place)
     }
 
     pub(crate) fn reloads_any(&self) -> bool {
-        self.policy.get().is_some_and(|policy| !policy.reloaded_places.is_empty())
+        self.reloaded_places.has_any()
     }
 
     pub(crate) fn keeps(&self, place: u8) -> bool {
-        self.kept_places.get().is_some_and(|places| places.contains(&place))
+        self.kept_places.has(place)
     }
 
     pub(crate) fn keeps_any(&self) -> bool {
-        self.kept_places.get().is_some_and(|places| !places.is_empty())
+        self.kept_places.has_any()
     }
 
     /// Whether the losers of this stored key are kept.
@@ -214,7 +233,7 @@ impl Conflicts {
 
     /// A key as the log names it.
     fn shown(&self, name: &[u8]) -> String {
-        match self.policy.get().is_some_and(|policy| policy.hides_keys) {
+        match self.hides_keys.load(Relaxed) {
             true => "a key".into(),
             false => format!("the key '{}'", name.escape_ascii()),
         }

@@ -86,7 +86,7 @@ fn read_rule(reader: &mut Reader<'_>) -> Result<Option<Rule>, Refusal> {
     Ok(Some(Rule { holders, is_only }))
 }
 
-fn read_flag(reader: &mut Reader<'_>) -> Result<bool, Refusal> {
+pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool, Refusal> {
     match reader.u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
         _ => Err(NO_PIN),

@@ -19,11 +19,9 @@ use std::path::{Path, PathBuf};
 use super::state::{self, ITEMS_PREFIX, LOG_FOLDER, Membership, SNAPSHOT_PREFIX, Snapshot, State};
 use super::{redis_files, voter};
 use crate::disk::FileName;
-use crate::membership::{self, file::Saved};
 use crate::node::control::files::is_full;
 use crate::node::options::{Config, Options};
 use crate::node::ring::{self, members};
-use crate::runtime::os::clock::unix_ms;
 use crate::runtime::os::sys;
 
 /// A locked folder.
@@ -211,7 +209,7 @@ pub(in crate::node) fn lock(path: &Path) -> io::Result<File> {
 /// `--adopt` on a folder that has no `state` to name its owner, as that of a node with only ordered databases.
 pub(super) fn adopt_members(path: &Path, options: &Options) -> Result<(), String> {
     let node = ring::own_id(options).map_err(|error| error.0)?;
-    let Some(saved) = saved_members(path) else { return Ok(()) };
+    let Some(saved) = members::peek_file(path) else { return Ok(()) };
     if saved.id.as_str() == node && saved.table.ring().name == options.cluster_name {
         return Ok(());
     }
@@ -226,10 +224,6 @@ pub(super) fn adopt_members(path: &Path, options: &Options) -> Result<(), String
 /// With the table of the folder's former owner, this node would appear in that node's ring.
 fn drop_members(path: &Path) -> Result<(), String> {
     unless_absent(fs::rename(path.join(members::FILE_NAME), path.join("members.old"))).map_err(|error| unwritable(path, &error))
-}
-
-fn saved_members(path: &Path) -> Option<Saved> {
-    membership::file::decode(&fs::read(path.join(members::FILE_NAME)).ok()?, unix_ms()).ok()
 }
 
 /// Checks, without the lock, that a folder without `state` can become a data folder.
@@ -251,7 +245,7 @@ pub(super) fn has_moved(path: &Path, state: &State, node: &str, options: &Option
     is_derived
         && is_alone
         && (&state.cluster, port(&state.node)) == (&options.cluster_name, port(node))
-        && saved_members(path).is_some_and(|saved| saved.table.records().all(|record| record.id == saved.id))
+        && members::peek_file(path).is_some_and(|saved| saved.table.records().all(|record| record.id == saved.id))
 }
 
 /// Whether a folder without `state` is that of a node with `--durability none`, and not a copy that lacks the file.

@@ -21,6 +21,7 @@ use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, lo
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::flash::Flash;
+use crate::node::options::ring_settings::RingSettings;
 use crate::node::options::{Config, Durability};
 use crate::node::start::{StartError, supervisor};
 use crate::runtime::core::Core;
@@ -96,6 +97,11 @@ impl Keeper {
 
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// Replaces options by the settings of the ring, before any item is loaded.
+    pub(in crate::node) fn take_settings(&mut self, settings: &RingSettings) {
+        settings.configure(&mut self.config);
     }
 
     pub fn persistence(&self) -> Persistence {

@@ -225,6 +225,15 @@ pub(super) fn swap_numbers(keeper: &mut Keeper, one: u8, other: u8) -> Result<()
     Ok(())
 }
 
+pub(super) fn note_places(keeper: &mut Keeper) -> Result<(), String> {
+    let layout = keeper.layout();
+    if keeper.logging.is_on {
+        keeper.commit(|state| state.log.iter_mut().for_each(|log| log.layout = layout.clone()))
+    } else {
+        Ok(())
+    }
+}
+
 fn sync_log(keeper: &Keeper) -> Result<(), String> {
     match (&keeper.logging.error, keeper.logging.growing) {
         (Some(error), _) => Err(error.clone()),

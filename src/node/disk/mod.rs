@@ -151,6 +151,15 @@ impl Persistence {
         self.send(snapshots::handle_flush);
     }
 
+    /// A database without keys has got another place. Waits until the log's state names that.
+    pub(super) fn handle_places(&self) {
+        if self.tasks.is_some()
+            && let Err(why) = self.call(logging::note_places)
+        {
+            log::warn!("the places of the databases are not noted, so the next start writes a new log: {why}");
+        }
+    }
+
     /// SWAPDB, while no request is under way. After an error the numbers are as before.
     pub fn swap_numbers(&self, databases: &Databases, one: u8, other: u8) -> Result<(), String> {
         if self.tasks.is_none() {

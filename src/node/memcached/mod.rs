@@ -152,7 +152,7 @@ impl MemcachedState {
     /// `stats settings`.
     fn settings(&self, node: &NodeState) -> Lines {
         let limit_bytes = node.memory.limit_bytes() as u64;
-        let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
+        let lines = stats::settings(&node.present_options(), limit_bytes, node.verbosity(), self.tuning_wanting);
         let lines = stats::with_pinned(lines, &node.cores.shared.databases.pinned);
         let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
         let lines = users::figures::with_settings(lines, node.users().users());
@@ -163,7 +163,7 @@ impl MemcachedState {
         let lines = jobs::with_settings(lines, &node.cores.shared);
         let lines = stats::with_backend(lines, &node.cores.shared.services);
         let mut lines = stats::with_crossing(lines, &node.cores.shared.services);
-        lines.extend(node.ring.options.settings());
+        lines.extend(node.ring.present_options().settings());
         lines.extend_from_slice(&node.fixed_settings);
         disk::with_settings(lines, &node.persistence.settings())
     }

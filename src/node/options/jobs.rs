@@ -19,6 +19,12 @@ pub(crate) struct JobSettings {
     /// Those of the program that embeds the node.
     pub jobs: Vec<NamedJob>,
     note: String,
+    pub conflicts: ConflictModes,
+}
+
+/// `--conflicts`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConflictModes {
     /// The numbers of the databases whose keys are deleted after a conflict.
     reloaded: Vec<u8>,
     /// The numbers of the databases whose losers are kept.
@@ -31,8 +37,23 @@ impl JobSettings {
         if note.len() > NOTE_BYTES_MAX || note.contains(char::is_control) {
             return Err(wrong("note", note));
         }
-        let (mut by_default, mut by_number) = ("count", vec![None; options.databases.into()]);
-        for word in values.list("conflicts") {
+        let conflicts = ConflictModes::parse(values.list("conflicts").into_iter(), options.databases)?;
+        Ok(Self { jobs: Vec::new(), note: note.into(), conflicts })
+    }
+
+    /// Gives them to the cores of a node, with the `jobs` that were taken out.
+    pub(crate) fn apply(&self, jobs: &[NamedJob], shared: &Shared, options: &Options) {
+        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+        shared.services.jobs.install(jobs, || STARTED.elapsed().as_micros() as u64);
+        shared.services.note.get_or_init(|| self.note.clone());
+        self.conflicts.apply(shared, options);
+    }
+}
+
+impl ConflictModes {
+    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a str>, databases_count: u8) -> Result<Self, Mistake> {
+        let (mut by_default, mut by_number) = ("count", vec![None; databases_count.into()]);
+        for word in words {
             let (number, mode) = word.split_once('=').map_or((None, word), |(number, mode)| (Some(number), mode));
             if !["count", "reload", "keep"].contains(&mode) {
                 return Err(wrong("conflicts", word));
@@ -44,16 +65,22 @@ impl JobSettings {
             }
         }
         let with = |mode| {
-            (0..options.databases).filter(|&number| by_number[usize::from(number)].unwrap_or(by_default) == mode).collect()
+            (0..databases_count).filter(|&number| by_number[usize::from(number)].unwrap_or(by_default) == mode).collect()
         };
-        Ok(Self { jobs: Vec::new(), note: note.into(), reloaded: with("reload"), kept: with("keep") })
+        Ok(Self { reloaded: with("reload"), kept: with("keep") })
     }
 
-    /// Gives them to the cores of a node.
+    /// As the option takes it; empty for the default.
+    pub(super) fn text(&self) -> String {
+        let reloaded = self.reloaded.iter().map(|number| format!("{number}=reload"));
+        reloaded.chain(self.kept.iter().map(|number| format!("{number}=keep"))).collect::<Vec<_>>().join(",")
+    }
+
+    /// Gives them to the cores of a node. Losers that are kept once stay exempt from eviction.
     pub(crate) fn apply(&self, shared: &Shared, options: &Options) {
-        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-        shared.services.jobs.install(&self.jobs, || STARTED.elapsed().as_micros() as u64);
-        shared.services.note.get_or_init(|| self.note.clone());
+        if !self.kept.is_empty() {
+            shared.databases.keep_losers();
+        }
         let places = |numbers: &[u8]| numbers.iter().map(|&number| shared.databases.place_of(number)).collect();
         shared.services.conflicts.configure(places(&self.reloaded), options.dump_disabled);
         shared.services.conflicts.keep(places(&self.kept));

@@ -30,6 +30,7 @@ pub(crate) mod redis;
 #[cfg(feature = "program")]
 mod redis_conf;
 pub(crate) mod ring;
+pub(super) mod ring_settings;
 pub(crate) mod scripts;
 mod settings;
 pub mod table;

@@ -24,6 +24,8 @@ pub(crate) struct OrderedOptions {
     pub memory_bytes: usize,
     /// Of every connection at its beginning.
     pub wishes: Wishes,
+    /// The numbers of the databases that were added to the running ring, when they had no keys.
+    pub added: Vec<u8>,
 }
 
 impl OrderedOptions {
@@ -50,6 +52,7 @@ impl OrderedOptions {
             keys,
             memory_bytes: (values.number("ordered_memory") as usize) << 20,
             wishes: Wishes { may_be_stale: values.number("ordered_reads") == 1, is_hasty: values.number("ordered_ack") == 1 },
+            added: Vec::new(),
         })
     }
 }

@@ -121,6 +121,11 @@ impl RedisOptions {
         directives.chain(self.settings.iter().cloned())
     }
 
+    /// The value of one of them at the start, in lower case.
+    pub(crate) fn setting(&self, name: &str) -> Option<String> {
+        self.all_settings().filter(|(other, _)| other == name).last().map(|(_, value)| value.to_ascii_lowercase())
+    }
+
     /// The options with their values, for `stats settings`.
     pub(super) fn settings(&self) -> [(&'static str, String); 3] {
         [

@@ -58,7 +58,7 @@ const PRESETS: &[Preset] = {
         Preset { is_decided: decides_events, ..preset(&[Sessions], "redis_config", "notify-keyspace-events=Ex") },
         preset(&[Queue], "data_dir", DATA_DIR),
         preset(&[Queue], "memory_size", "512"),
-        // A backlog is often one list.
+        // The databases beside the queues have little memory.
         preset(&[Queue], "collection_memory", "100"),
     ]
 };
@@ -103,8 +103,12 @@ pub(super) fn divide_memory(values: &Values<'_>, options: &mut Options, ordered:
     if !ordered.keys.is_on() || values.text("ordered_memory").is_some() {
         return Ok(());
     }
-    let least_mb = limits::MEMORY_MB_MIN.max(options.cores.into()).max(u64::from(options.item_bytes_max).div_ceil(1 << 19));
-    let cache_mb = (options.memory_mb / CACHE_PART).max(least_mb);
+    let share_mb = (options.memory_mb / CACHE_PART).max(limits::MEMORY_MB_MIN).max(options.cores.into());
+    // An item may take half of the cache. Redis' default would give the cache half of all memory for that.
+    if values.text("max_item_size").is_none() {
+        options.item_bytes_max = u64::from(options.item_bytes_max).min(share_mb << 19) as u32;
+    }
+    let cache_mb = share_mb.max(u64::from(options.item_bytes_max).div_ceil(1 << 19));
     let beside_mb = cache_mb + (limits::ORDERED_BESIDE_BYTES >> 20) as u64;
     let items_mb = options.memory_mb.saturating_sub(beside_mb) / limits::ORDERED_PEAK_FACTOR as u64;
     if items_mb < ITEMS_MB_MIN {
@@ -115,7 +119,7 @@ pub(super) fn divide_memory(values: &Values<'_>, options: &mut Options, ordered:
     options.remarks.push(format!(
         "of --memory_size {}, jobs may take {} MB, and the cache of memcached and HTTP clients {cache_mb} MB; Raft's logs and snapshots need the rest",
         options.memory_mb,
-        items_mb * 4 / 5
+        crate::ordered::full_bytes((items_mb as usize) << 20) >> 20
     ));
     (options.memory_mb, ordered.memory_bytes) = (cache_mb, (items_mb as usize) << 20);
     Ok(())

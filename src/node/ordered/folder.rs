@@ -13,6 +13,7 @@ use crate::disk::{End, Log, LogOptions, Syncing};
 use crate::node::disk::folder::{lock, make, unless_absent, unwritable};
 use crate::node::disk::state::{LOG_FOLDER, ORDERED_FOLDER};
 use crate::node::disk::voter::{self, Owner};
+use crate::node::options::Config;
 use crate::ordered::Restored;
 use crate::runtime::ordered::disk::{self, Disk, ORIGIN, Saved, Serials};
 use crate::runtime::shared::Shared;
@@ -24,6 +25,8 @@ pub(super) struct Opener {
     pub is_alone: bool,
     pub allows_loss: bool,
     pub memory_bytes: usize,
+    /// The numbers of the databases that were added when they had no keys.
+    pub added: Vec<u8>,
 }
 
 /// What a start has found. Without `--data_dir` that is nothing, and a new voter.
@@ -45,6 +48,8 @@ impl Folder {
     /// Notes the end of the closed log, and unlocks the folder.
     pub fn close(mut self, end: End) {
         self.owner.end = end.0;
+        // `note_together` may have added some.
+        self.owner.together = Owner::read(&self.path).ok().flatten().map_or(self.owner.together, |owner| owner.together);
         if let Err(error) = self.owner.write(&self.path) {
             log::warn!("the end of the ordered log is not noted: {}", unwritable(&self.path, &error));
         }
@@ -98,7 +103,7 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
     let lock =
         lock(&path).map_err(|error| format!("{} cannot be locked: {error}; stop the node that uses it.", path.display()))?;
     let (found, mut owner, logs) = (opener.find(data_dir)?, opener.own, path.join(LOG_FOLDER));
-    found.iter().try_for_each(|(old, saved)| check_together(&path, old, saved, &owner))?;
+    found.iter().try_for_each(|(old, saved)| check_together(&path, old, saved, &owner, &opener.added))?;
     let disk_bytes = 8 * opener.memory_bytes as u64 + LOG_SLACK_BYTES;
     let options = LogOptions::new(logs.clone(), ORIGIN, Syncing::Always, disk_bytes, owner.voter);
     let file_bytes = options.file_bytes;
@@ -125,9 +130,19 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
     Ok(Opened { voter: owner.voter, restored, disk: Some(disk), folder: Some(Folder { path, owner, _lock: lock }) })
 }
 
+/// Notes the databases that are `together`, after the ring has added one. A backup must know them; a start has the member table.
+pub(in crate::node) fn note_together(config: &Config) {
+    if let Some(path) = config.options.data_dir.as_ref().map(|data_dir| data_dir.join(ORDERED_FOLDER))
+        && let Ok(Some(mut owner)) = Owner::read(&path)
+    {
+        owner.together = config.ordered.keys.together().collect();
+        owner.write(&path).unwrap_or_else(|error| log::warn!("{}", unwritable(&path, &error)));
+    }
+}
+
 /// Refuses to change which ordered databases are `together`: their keys would seem to be gone.
-fn check_together(path: &Path, old: &Owner, saved: &Saved, own: &Owner) -> Result<(), String> {
-    let differs = |number: &&u8| old.together.contains(number) != own.together.contains(number);
+fn check_together(path: &Path, old: &Owner, saved: &Saved, own: &Owner, added: &[u8]) -> Result<(), String> {
+    let differs = |number: &&u8| old.together.contains(number) != own.together.contains(number) && !added.contains(number);
     let Some(number) = old.together.iter().chain(&own.together).find(differs).filter(|_| saved.saves_count() > 0) else {
         return Ok(());
     };

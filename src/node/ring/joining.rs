@@ -28,7 +28,7 @@ use crate::membership::table::{Record, RingRecord, State, Table, Written};
 use crate::node::control::files::is_full;
 use crate::node::control::rpc::{self, AskError, PeerReply, Request, RpcClient, Security};
 use crate::node::options::ring::RingOptions;
-use crate::node::options::{self, Options};
+use crate::node::options::{self, Config, Options};
 use crate::node::start::{StartError, signals};
 use crate::peer::refusal::Cause;
 use crate::placement::NodeId;
@@ -211,6 +211,48 @@ pub(in crate::node) fn redundancy_ahead(options: &Options, security: Security) -
         None => ask_once(&options.joins, options, "", &RpcClient::before_start(options, security, rpc::PATIENCE)?).ok(),
     };
     Ok(table.map(|table| table.ring().redundancy.into()))
+}
+
+/// The table that [`first_table`] will find, and a client that its members accept whatever this node's databases are.
+pub(super) struct Ahead {
+    pub table: Table,
+    pub client: RpcClient,
+}
+
+/// Waits for a seed as [`first_table`] does. `None` for a node that will be alone or has a fixed list, and where `first_table` will
+/// refuse the start.
+pub(super) fn table_ahead(config: &Config, security: Security) -> Result<Option<Ahead>, StartError> {
+    let options = &config.options;
+    if options.addresses.is_empty() || (options.joins.is_empty() && !options.ringnodes.is_empty()) {
+        return Ok(None);
+    }
+    config.ring.left_file.as_deref().map(left_file::stay_out).transpose()?;
+    let (listed, me, address) = super::plan::own_of(options)?;
+    let mut client = RpcClient::before_start(options, security, rpc::PATIENCE)?;
+    client.caller.identity.id = me.to_string();
+    let saved = options.data_dir.as_deref().map(members::read_file).transpose()?.flatten();
+    saved.iter().try_for_each(|saved| check_file(options, &me, saved))?;
+    let table = match saved.filter(|saved| !is_lone(&saved.table, &me)) {
+        Some(saved) => Some(saved.table),
+        None if options.joins.is_empty() => None,
+        None if listed.is_empty() && config.ring.expected_count.is_none() => {
+            Some(ask_seeds(&options.joins, options, &address, &client)?)
+        }
+        None => ask_once(&options.joins, options, &address, &client).ok(),
+    };
+    // Ahead of `first_table`, which needs the databases, a node that its ring refuses must change no setting.
+    let fits = |table: &Table| check_ring(options, table).is_ok();
+    Ok(table.filter(fits).map(|table| Ahead { table, client }))
+}
+
+/// Adds the settings of a table to the one in the folder, if that is of the same ring. After an error the other members tell them.
+pub(super) fn remember_settings(config: &Config, table: &Table) {
+    if let Some(folder) = &config.options.data_dir
+        && let Some(mut saved) = members::peek_file(folder)
+        && saved.table.merge(table, unix_ms()).is_ok()
+    {
+        _ = members::save(folder, &saved.id, &saved.table);
+    }
 }
 
 fn is_lone(table: &Table, me: &NodeId) -> bool {

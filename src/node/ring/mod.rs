@@ -26,6 +26,7 @@ pub(super) mod refusals;
 mod reports;
 mod room;
 pub mod secret;
+pub(super) mod settings;
 pub mod settle_waiters;
 pub(super) mod settling;
 pub(super) mod statistics;

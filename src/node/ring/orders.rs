@@ -5,6 +5,7 @@
 //!   leave, cancel, weight N, zone NAME     a node's own change: with the id of another one behind the verb, that one is asked
 //!   redundancy N, pace N, remove ID        of the ring: any node will do
 //!   pin .., unpin .., pins, holds          the same: see `pins`
+//!   set NAME VALUE, settings               the same: see `settings`
 //!   ordered, ordered recover               the same: see `ordered`
 //!   --plan  what would move    --force  in spite of what speaks against it    --here  do not ask another one    tell, room  figures, for other nodes
 //! ```
@@ -178,6 +179,7 @@ pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standi
         ["holds"] => json!(pins::held(&members.cores)),
         ["room"] => json!(Room::of(members)),
         ["pins"] => json!(pins::list(&members.begin.table)),
+        ["settings"] => json!(members.report()),
         ["log"] => json!(members.log),
         ["cancel"] | ["cancel", _] if order.is_plan => json!(planned(plan_of_cancel(members, survey)?)),
         ["cancel"] | ["cancel", _] => json!(Outcome { done: Some(cancel(members)?), ..Outcome::default() }),
@@ -240,7 +242,7 @@ fn change(
         ["pin", ref words @ ..] => pin(members, survey, pins::pin(members, words, holdings)?)?,
         ["unpin", ref words @ ..] => pin(members, survey, pins::unpin(&members.begin.table, words)?)?,
         _ => {
-            return Err("the commands are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N, remove ID, pin, unpin, pins and ordered"
+            return Err("the commands are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N, remove ID, pin, unpin, pins, set, settings and ordered"
                 .into());
         }
     };

@@ -184,7 +184,7 @@ fn changing(options: &Options, ring: &RingOptions, databases: u16, security: Sec
 }
 
 /// The nodes of the list, if there is one; who this node is, and its address.
-fn own_of(options: &Options) -> Result<(Vec<Entry>, NodeId, String), StartError> {
+pub(super) fn own_of(options: &Options) -> Result<(Vec<Entry>, NodeId, String), StartError> {
     if options.ringnodes.is_empty() {
         let address = joining::own_address(options)?;
         let id = options.node_id.as_deref().unwrap_or(&address);

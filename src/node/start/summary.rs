@@ -6,17 +6,15 @@ use std::net::SocketAddr;
 
 use crate::node::options::{Config, Durability, Options};
 use crate::runtime::shared::Shared;
-use crate::users::DEFAULT;
 
 pub(in crate::node) fn line(config: &Config, shared: &Shared) -> String {
-    let users = shared.services.users.table();
-    let is_open = users.named(DEFAULT.as_bytes()).is_some_and(|account| account.user.needs_no_password);
+    let is_open = shared.services.users.is_open();
     format!("this node evicts {}; a restart keeps {}; {}", evicted(config), kept(config), admitted(config, is_open))
 }
 
 fn evicted(config: &Config) -> String {
     let options = &config.options;
-    let victims = match setting(config, "maxmemory-policy") {
+    let victims = match config.redis.setting("maxmemory-policy") {
         Some(policy) if policy.starts_with("volatile-") => "only items with an expiry",
         _ if options.evictions_disabled => return "nothing, and refuses writes when it is full".into(),
         _ => "the least used items",
@@ -47,7 +45,7 @@ fn admitted(config: &Config, is_open: bool) -> String {
     let is_local = |address: &SocketAddr| address.ip().is_loopback();
     // A node without an address listens on all of them for `--redis_port`.
     let listens_locally = addresses.iter().all(is_local) && (!addresses.is_empty() || config.options.redis_port.is_none());
-    let is_protected = is_open && setting(config, "protected-mode").is_some_and(|value| value == "yes");
+    let is_protected = is_open && config.redis.setting("protected-mode").is_some_and(|value| value == "yes");
     let origin = match () {
         () if config.is_closed_to_clients => return "only this program and other nodes may connect".into(),
         () if listens_locally || is_protected => "this machine".into(),
@@ -56,11 +54,6 @@ fn admitted(config: &Config, is_open: bool) -> String {
         () => Vec::from_iter(incoming.iter().map(ToString::to_string)).join(", "),
     };
     format!("clients from {origin} may connect, {} a password", if is_open { "without" } else { "with" })
-}
-
-/// The value of a setting of Redis at the start, in lower case.
-fn setting(config: &Config, name: &str) -> Option<String> {
-    config.redis.all_settings().filter(|(other, _)| other == name).last().map(|(_, value)| value.to_ascii_lowercase())
 }
 
 fn databases(numbers: &[u8]) -> String {

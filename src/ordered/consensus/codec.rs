@@ -103,16 +103,23 @@ pub(super) fn snapshot_of((index, term): (u64, u64), members: ConfState, data: B
 }
 
 pub(super) fn put_snapshot(snapshot: &Snapshot, output: &mut Vec<u8>) {
+    put_snapshot_head(snapshot, output);
+    output.extend_from_slice(&snapshot.data);
+}
+
+/// Writes all of a snapshot that comes before its data.
+pub(super) fn put_snapshot_head(snapshot: &Snapshot, output: &mut Vec<u8>) {
     let metadata = snapshot.get_metadata();
     output.put_u64s(&[metadata.index, metadata.term]);
     for ids in [&metadata.get_conf_state().voters, &metadata.get_conf_state().learners] {
         output.push(ids.len() as u8);
         output.put_u64s(ids);
     }
-    output.put_sized(&snapshot.data);
+    output.extend_from_slice(&(snapshot.data.len() as u32).to_le_bytes());
 }
 
-pub(in crate::ordered) fn snapshot(reader: &mut Reader<'_>) -> Result<Snapshot, FrameError> {
+/// Reads a snapshot. Its data is not copied if the reader's bytes lie in `owner`.
+pub(in crate::ordered) fn snapshot(reader: &mut Reader<'_>, owner: Option<&Bytes>) -> Result<Snapshot, FrameError> {
     let (index, term) = (position(reader)?, position(reader)?);
     let mut ids = || (0..reader.u8()?).map(|_| reader.u64()).collect::<Result<Vec<u64>, _>>();
     let (voters, learners) = (ids()?, ids()?);
@@ -120,7 +127,9 @@ pub(in crate::ordered) fn snapshot(reader: &mut Reader<'_>) -> Result<Snapshot, 
     if index == 0 || term == 0 || voters.is_empty() || all.len() < voters.len() + learners.len() || all.contains(&0) {
         return Err(FrameError("a snapshot that no group takes"));
     }
-    Ok(snapshot_of((index, term), (voters, learners).into(), Bytes::copy_from_slice(sized(reader)?)))
+    let data = sized(reader)?;
+    let data = owner.map_or_else(|| Bytes::copy_from_slice(data), |owner| owner.slice_ref(data));
+    Ok(snapshot_of((index, term), (voters, learners).into(), data))
 }
 
 /// The index of each kind is its number in an entry.

@@ -9,19 +9,21 @@
 //! candidate lacks. *Evicted* means removed from the group, and to *found* a group is to bootstrap it.
 //!
 //! Lives here: the calls that drive the `raft` crate. Not here: a leader's replies (`leader`), the choice of voters
-//! (`membership`), the timers (`elections`).
+//! (`membership`), the timers (`elections`), snapshots (`compaction`), rebuilding the state machine (`loading`).
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use raft::eraftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, MessageType, Snapshot};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 
 use super::codec::{bytes_of_change, change_in, is_normal, snapshot_of};
+use super::compaction::Compaction;
 use super::elections;
 use super::host::Host;
 use super::leader::Leading;
+use super::loading::Loading;
 use super::log::Store;
+use super::wal::Base;
 use super::wire::{Message, Reign, Request};
 use crate::ordered::mistakes::Mistake;
 use crate::ordered::places::Node;
@@ -71,8 +73,11 @@ pub(in crate::ordered) struct Group {
     pub is_damaged: bool,
     /// The result of `membership::is_stillborn` at the last tick.
     pub is_stillborn: bool,
-    /// A leader's snapshot that becomes valid once its index is applied.
-    tentative: Option<(u64, Bytes)>,
+    pub(super) compaction: Option<Compaction>,
+    /// The state machine is incomplete.
+    pub(super) loading: Option<Box<Loading>>,
+    /// The replica is being saved in pieces.
+    pub(super) base: Option<Base>,
     unsaved: VecDeque<Unsaved>,
     /// The number of the save that contains the commit of the last membership change.
     change_save: u64,
@@ -84,6 +89,7 @@ pub(in crate::ordered) struct Group {
 
 /// Messages that may be sent once a save is durable.
 struct Unsaved {
+    /// `AFTER_BASE` until the last piece of a base has a save.
     save: u64,
     ready: u64,
     messages: Vec<eraftpb::Message>,
@@ -103,19 +109,21 @@ impl Group {
             leading: None,
             is_damaged: false,
             is_stillborn: false,
-            tentative: None,
+            compaction: None,
+            loading: None,
+            base: None,
             unsaved: VecDeque::new(),
             change_save: 0,
             heard_at: host.at,
             mend_at: Monotonic::LONG_AGO,
         };
-        group.load(applied, host);
+        group.load_at_once(applied, host);
         group
     }
 
     /// Begins a lineage whose only voter is this node. The initial state is the result of this node's whole log.
     pub fn found(&mut self, lineage: Lineage, host: &mut Host) {
-        self.load(self.raft.store().last(), host);
+        self.load_at_once(self.raft.store().last(), host);
         self.machine.is_open = false;
         let mut store = Store::default();
         store.hard.term = 1;
@@ -126,12 +134,41 @@ impl Group {
 
     fn replace(&mut self, replica: Replica, host: &mut Host) {
         *self = Self::new(self.number, replica, host);
-        self.save_base(host);
+        self.save_base(true, host);
     }
 
-    /// Adds this whole replica to the next save.
-    pub fn save_base(&self, host: &mut Host) {
+    /// Saves this whole replica again, unless that is under way.
+    pub fn save_anew(&mut self, host: &mut Host) {
+        if self.base.is_none() {
+            self.save_base(false, host);
+        }
+    }
+
+    /// Adds this whole replica to the next save, or its first piece. `is_replacing`: the replica on disk is another one.
+    fn save_base(&mut self, is_replacing: bool, host: &mut Host) {
+        if host.saves.has_disk && host.is_large(self.raft.store().bytes()) {
+            self.base = Some(Base::new(is_replacing));
+            return self.continue_base(host);
+        }
         host.saves.put_base(self.number, (self.lineage, self.floor), self.raft.store());
+        self.end_base(host);
+    }
+
+    /// Saves the next piece once the last one is durable, so that no entry waits behind more than one.
+    fn continue_base(&mut self, host: &mut Host) {
+        if let Some(base) = self.base.as_mut().filter(|base| host.saves.is_durable(base.save))
+            && host.saves.put_piece(self.number, (self.lineage, self.floor), self.raft.store(), base, host.step_bytes)
+        {
+            self.end_base(host);
+        }
+    }
+
+    fn end_base(&mut self, host: &Host) {
+        self.base = None;
+        self.unsaved
+            .iter_mut()
+            .filter(|unsaved| unsaved.save == AFTER_BASE)
+            .for_each(|unsaved| unsaved.save = host.saves.latest());
     }
 
     pub fn is_held(&self) -> bool {
@@ -144,7 +181,7 @@ impl Group {
     }
 
     pub fn waits_for_disk(&self) -> bool {
-        !self.unsaved.is_empty()
+        !self.unsaved.is_empty() || self.base.is_some()
     }
 
     /// Whether this node leads the group and accepts requests.
@@ -154,12 +191,16 @@ impl Group {
 
     /// Whether the state machine contains only committed changes.
     pub fn is_certain(&self, host: &Host) -> bool {
-        !self.is_damaged && self.leading.as_ref().is_none_or(|leading| !leading.is_ahead(self.applied, &self.machine, host))
+        !self.is_damaged
+            && !self.is_loading()
+            && self.leading.as_ref().is_none_or(|leading| !leading.is_ahead(self.applied, &self.machine, host))
     }
 
     /// Passes a request to the leader. If this node does not serve the group, it drops the request; a beacon tells the origin.
     pub fn handle_request(&mut self, node: Node, request: &Request<'_>, host: &mut Host) {
-        if self.serves()
+        if self.serves() && (self.is_loading() || self.is_overgrown(host)) {
+            host.peers.send(node, self.number, &Message::Again);
+        } else if self.serves()
             && let Some(leading) = &mut self.leading
         {
             leading.voters_count = self.members.voters.len();
@@ -168,15 +209,6 @@ impl Group {
         if std::mem::take(&mut self.machine.notes.is_spoiled) {
             self.roll_back(host);
         }
-    }
-
-    /// Rolls back the writes of an aborted request, by replaying the log and then the entry that is not yet proposed. O(group).
-    #[cold]
-    fn roll_back(&mut self, host: &Host) {
-        let spoiled = std::mem::replace(&mut self.machine, host.new_machine(self.number));
-        self.load(self.raft.store().last(), host);
-        let logged = std::mem::replace(&mut self.machine, spoiled);
-        self.machine.take_engine_of(logged, host.at).unwrap_or_else(|why| self.note_damage(why.0));
     }
 
     pub fn handle_raft(&mut self, node: Node, lineage: Lineage, message: eraftpb::Message, host: &mut Host) {
@@ -220,7 +252,8 @@ impl Group {
             MessageType::MsgAppendResponse => message.term > raft.term || message.index.max(message.reject_hint) <= last_index,
             MessageType::MsgAppend => {
                 let mut terms = std::iter::once(message.log_term).chain(message.entries.iter().map(|entry| entry.term));
-                terms.all(|term| (1..=message.term).contains(&term)) && host.saves.pending_bytes() < UNSAVED_BYTES_MAX
+                let has_room = host.saves.pending_bytes() < UNSAVED_BYTES_MAX && !self.is_overgrown(host);
+                terms.all(|term| (1..=message.term).contains(&term)) && has_room
             }
             MessageType::MsgSnapshot => {
                 let metadata = message.get_snapshot().get_metadata();
@@ -233,7 +266,7 @@ impl Group {
 
     fn may_campaign(&self) -> bool {
         let log = &self.raft.raft.raft_log;
-        !self.is_damaged && log.persisted == log.last_index() && log.applied == self.applied
+        !self.is_damaged && !self.is_loading() && log.persisted == log.last_index() && log.applied == self.applied
     }
 
     /// Whether this replica's founding has failed, so that a younger one may replace it.
@@ -342,6 +375,9 @@ impl Group {
             elections::tick(&mut self.raft, self.number, &self.members.voters, host);
         } else if self.is_damaged {
             self.ask_for_copy(host.at);
+        } else if self.is_loading() {
+            // The lease must run out, so that this replica can vote for another leader.
+            self.raft.raft.election_elapsed += 1;
         }
         self.review_role(host);
         if self.serves() {
@@ -375,6 +411,9 @@ impl Group {
 
     /// Lets the engine free memory. Returns the engine's live bytes.
     pub fn tidy(&mut self, (now, at): (Timestamp, Monotonic), follows_own_clock: bool) -> usize {
+        if self.is_loading() {
+            return self.machine.live_bytes();
+        }
         let (serves, machine) = (self.serves(), &mut self.machine);
         if serves || follows_own_clock {
             machine.advance(now, at);
@@ -385,11 +424,10 @@ impl Group {
             if at.ms() / crate::ordered::TICK_MS % u64::from(crate::ordered::GROUPS_COUNT) == u64::from(self.number) {
                 machine.engine.census(machine.now);
             }
-            _ = (0..TIDY_STEPS_MAX).all(|_| machine.engine.tick(machine.now, 256));
+            machine.maintain();
             machine.note_changes();
         }
-        let statistics = machine.engine.statistics();
-        (statistics.item_bytes + statistics.index_bytes) as usize
+        machine.live_bytes()
     }
 
     fn resign(&mut self) {
@@ -403,13 +441,15 @@ impl Group {
         if self.leading.as_ref().is_some_and(|leading| !leads || leading.reign.term != term) {
             let is_certain = self.is_certain(host) || host.has(Mistake::EngineKept);
             self.end_thrift();
-            (self.leading, self.tentative, self.heard_at) = (None, None, host.at);
-            if is_certain { self.machine.follow() } else { self.load(self.applied, host) }
+            (self.leading, self.heard_at) = (None, host.at);
+            self.compaction.take_if(|compaction| matches!(compaction, Compaction::Tentative { .. }));
+            if is_certain { self.machine.follow() } else { self.load(host) }
         }
         if leads && self.leading.is_none() {
             self.leading = Some(Leading::new(Reign { lineage: self.lineage, term }, self.raft.raft.raft_log.last_index()));
         }
         if let Some(leading) = &mut self.leading
+            && self.loading.is_none()
             && (self.applied >= leading.first_index || host.has(Mistake::ExecuteEarly))
             && !std::mem::replace(&mut leading.has_begun, true)
         {
@@ -417,26 +457,15 @@ impl Group {
         }
     }
 
-    /// Rebuilds the state machine from the snapshot and the entries up to and including `index`.
-    fn load(&mut self, index: u64, host: &Host) {
-        let store = self.raft.store();
-        host.memory.reserve(store.bytes());
-        self.machine = host.new_machine(self.number);
-        let entries =
-            store.behind(store.snapshot_index()).take_while(|entry| entry.index <= index).filter(|entry| is_normal(entry));
-        let all = std::iter::once(&store.snapshot.data).chain(entries.map(|entry| &entry.data));
-        let result = { all }.try_for_each(|data| self.machine.apply(data));
-        self.is_damaged = false;
-        result.unwrap_or_else(|why| self.note_damage(why.0));
-    }
-
-    fn note_damage(&mut self, why: &str) {
+    pub(super) fn note_damage(&mut self, why: &str) {
         log::error!("ordered group {}: this node cannot apply {why}, and asks the leader for a new copy.", self.number);
         self.is_damaged = true;
     }
 
     /// Does all work that has become possible: proposes, saves, sends, applies and replies.
     pub fn flush(&mut self, host: &mut Host) {
+        self.continue_load(host);
+        self.continue_base(host);
         loop {
             while self.unsaved.front().is_some_and(|unsaved| host.saves.is_durable(unsaved.save) || host.has(Mistake::Unsynced))
                 && let Some(Unsaved { ready, messages, .. }) = self.unsaved.pop_front()
@@ -488,17 +517,19 @@ impl Group {
             self.install(ready.snapshot().clone(), host);
         }
         let (store, entries) = (self.raft.mut_store(), ready.take_entries());
+        self.base.iter_mut().for_each(|base| base.owed_bytes += entries.iter().map(super::log::bytes_of).sum::<usize>());
         // A voter that forgets a membership change may wait for votes that never come.
         let must_sync = ready.must_sync() || ready.hs().is_some_and(|hard| store.commits_change(hard.commit));
         ready.hs().into_iter().for_each(|hard| store.hard = hard.clone());
-        if must_sync && !has_snapshot {
+        if must_sync && !has_snapshot && !self.base.as_ref().is_some_and(|base| base.is_replacing) {
             host.saves.put_more(self.number, &store.hard, &entries);
         }
         assert!(store.append(entries), "Raft continues its own log");
         if has_snapshot {
-            self.save_base(host);
+            self.save_base(true, host);
         }
-        let (save, mut messages) = (if must_sync { host.saves.latest() } else { 0 }, ready.take_persisted_messages());
+        let latest = if self.base.as_ref().is_some_and(|base| base.is_replacing) { AFTER_BASE } else { host.saves.latest() };
+        let (save, mut messages) = (if must_sync { latest } else { 0 }, ready.take_persisted_messages());
         if !host.saves.is_durable(save) || !self.unsaved.is_empty() {
             // A slow disk must not look like a dead node. Without `commit`, heartbeat responses promise no durable state.
             let pulses = messages.extract_if(.., |message| message.msg_type == MessageType::MsgHeartbeatResponse);
@@ -511,22 +542,29 @@ impl Group {
         let committed = ready.take_committed_entries();
         self.raft.advance_append_async(ready);
         for entries in committed.chunks(FORESEEN_ENTRIES_MAX) {
-            if self.leading.is_none() {
+            if self.leading.is_none() && self.loading.is_none() {
                 self.machine.foresee(entries.iter().map(|entry| &entry.data[..]));
             }
             entries.iter().for_each(|entry| self.apply(entry, host));
         }
     }
 
-    fn install(&mut self, snapshot: Snapshot, host: &Host) {
+    fn install(&mut self, snapshot: Snapshot, host: &mut Host) {
         (self.applied, self.members) = (snapshot.get_metadata().index, snapshot.get_metadata().get_conf_state().clone());
-        self.raft.mut_store().install(snapshot);
-        self.load(self.applied, host);
+        let (is_large, garbage) = (host.is_large(self.raft.store().bytes()), self.raft.mut_store().install(snapshot));
+        if is_large {
+            host.jobs.discard(garbage);
+        }
+        self.compaction = None;
+        self.load(host);
     }
 
     fn apply(&mut self, entry: &Entry, host: &mut Host) {
         let is_own = self.leading.as_ref().is_some_and(|leading| entry.index > leading.first_index);
-        if is_normal(entry) && !is_own && !self.is_damaged {
+        if self.is_loading() {
+            // The load must outrun the commits.
+            host.owed_bytes += 2 * entry.data.len();
+        } else if is_normal(entry) && !is_own && !self.is_damaged {
             host.memory.reserve(entry.data.len());
             self.machine.apply(&entry.data).unwrap_or_else(|why| self.note_damage(why.0));
         }
@@ -541,38 +579,14 @@ impl Group {
                 self.review_role(host);
             }
         }
-        if let Some((index, data)) = self.tentative.take_if(|(index, _)| *index == entry.index) {
-            self.keep_snapshot(index, data, host);
-        }
-    }
-
-    /// Takes a snapshot if one is needed, at a moment when the state machine reflects exactly the entries up to some index.
-    fn compact(&mut self, host: &Host) {
-        let is_needed = self.tentative.is_none() && self.raft.store().needs_snapshot(host.options.log_bytes_min);
-        let is_between = self.leading.as_ref().is_some_and(|leading| leading.has_unproposed(&self.machine, host));
-        if !is_needed || is_between || self.is_damaged || self.raft.raft.raft_log.applied != self.applied {
-            return;
-        }
-        let data = Bytes::from(self.machine.snapshot());
-        match self.leading.as_ref().map(|leading| leading.proposed_index).filter(|index| *index > self.applied) {
-            Some(index) if !host.has(Mistake::SnapshotAtOnce) => self.tentative = Some((index, data)),
-            _ => self.keep_snapshot(self.applied, data, host),
-        }
-    }
-
-    fn keep_snapshot(&mut self, index: u64, data: Bytes, host: &Host) {
-        let Some(term) = self.raft.store().term_of(index) else { return };
-        // A new leader's followers may lack a few entries too.
-        let matched =
-            self.raft.raft.prs().iter().map(|(_, progress)| progress.matched).min().filter(|_| self.leading.is_some());
-        let needed_index = matched.unwrap_or(index.saturating_sub(LAG_ENTRIES_MAX));
-        let spare_bytes = data.len().max(host.options.log_bytes_min);
-        self.raft.mut_store().compact(snapshot_of((index, term), self.members.clone(), data), needed_index, spare_bytes);
+        self.confirm_snapshot(host);
     }
 }
 
+/// Stands for the save that will have the last piece of a base.
+const AFTER_BASE: u64 = u64::MAX;
 /// The most entries that a member may lack and still count as up to date.
-const LAG_ENTRIES_MAX: u64 = 8;
+pub(super) const LAG_ENTRIES_MAX: u64 = 8;
 /// The number of entries whose items are prefetched together.
 const FORESEEN_ENTRIES_MAX: usize = 8;
 /// A replica asks whether it is still a member when its leader has been silent for this long, in milliseconds.
@@ -587,5 +601,3 @@ const UNSAVED_TURNS_MAX: usize = 4096;
 const UNSAVED_BYTES_MAX: usize = 64 << 20;
 /// A session expires after this long without a request, in milliseconds. An origin stops repeating a request much sooner.
 const SESSION_MS: u64 = 30_000;
-/// The most steps of an engine's maintenance in one tick.
-const TIDY_STEPS_MAX: usize = 16;

@@ -5,6 +5,7 @@
 use raft::eraftpb::{self, MessageType};
 
 use super::group::Lineage;
+use super::jobs::Jobs;
 use super::peers::Peers;
 use super::snapshot_transfer::Bulk;
 use super::wal::Saves;
@@ -68,6 +69,13 @@ pub(in crate::ordered) struct Host {
     pub bulk: Bulk,
     pub saves: Saves,
     pub memory: Memory,
+    pub jobs: Jobs,
+    /// The bytes of a large group that one turn loads or saves. `usize::MAX` if no group counts as large.
+    pub step_bytes: usize,
+    /// The bytes that this turn may still load.
+    pub budget_bytes: usize,
+    /// The next turn may load this many bytes beyond its step.
+    pub owed_bytes: usize,
     /// The node is about to stop, and transfers the leadership of its groups.
     pub is_stopping: bool,
     /// The disk has room only for deletes.
@@ -86,18 +94,30 @@ impl Host {
         cfg!(feature = "planted_faults") && self.options.mistake == Some(mistake)
     }
 
+    /// Whether a pass over this many bytes would pause the thread for too long.
+    pub fn is_large(&self, bytes: usize) -> bool {
+        bytes / LARGE_STEPS > self.step_bytes
+    }
+
     pub fn new_machine(&self, group: u8) -> Machine {
-        let options = engine::Options {
+        let mut engine = Engine::with_secret(self.engine_options(group), self.memory.arena.clone(), self.secret(group));
+        (self.options.furnish)(&mut engine);
+        Machine::new(engine)
+    }
+
+    pub fn engine_options(&self, group: u8) -> engine::Options {
+        engine::Options {
             item_bytes_max: self.options.item_bytes_max,
             core: group.into(),
             cores: GROUPS_COUNT.into(),
             eviction_disabled: true,
             replication: None,
-        };
-        let secret = [self.options.origin, self.options.origin.rotate_left(29) ^ self.at.ms() ^ u64::from(group)];
-        let mut engine = Engine::with_secret(options, self.memory.arena.clone(), secret);
-        (self.options.furnish)(&mut engine);
-        Machine::new(engine)
+        }
+    }
+
+    /// The seed of a new engine's index.
+    pub fn secret(&self, group: u8) -> [u64; 2] {
+        [self.options.origin, self.options.origin.rotate_left(29) ^ self.at.ms() ^ u64::from(group)]
     }
 
     /// Sends Raft's messages. Messages without a link are dropped, and Raft repeats them.
@@ -112,3 +132,6 @@ impl Host {
         }
     }
 }
+
+/// Work of up to this many steps is done at once.
+const LARGE_STEPS: usize = 8;

@@ -92,6 +92,7 @@ impl Leading {
             machine.advance(host.now, host.at);
             host.memory.reserve(request.body.len());
             let Self { reign, is_full, voters_count, .. } = *self;
+            let is_full = is_full || live_bytes > GROUP_BYTES_MAX;
             let setting = request::Setting { group, reign, origin: (node, origin), is_full, voters_count };
             let answer = request::execute(machine, request.body, setting, host);
             let has_changed = machine.note_changes();
@@ -189,3 +190,5 @@ const PATIENCE_MS: u64 = 3000;
 const ENTRY_BYTES: usize = 256 << 10;
 /// The limit on the replies kept for one origin, in bytes. Beyond it, the origin's requests wait until it has received some.
 const SESSION_BYTES_MAX: usize = 4 << 20;
+/// A group with more bytes of items is full. The length of its snapshot must fit in 32 bits.
+const GROUP_BYTES_MAX: u64 = 2 << 30;

@@ -5,7 +5,7 @@
 //!          ^ before                              ^ snapshot
 //! ```
 //!
-//! Lives here: this log. Not here: its records on disk (`wal`), when a snapshot is taken (`group`).
+//! Lives here: this log. Not here: its records on disk (`wal`), when a snapshot is taken (`compaction`).
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,6 +15,7 @@ use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
 use super::codec::is_normal;
+use super::jobs::Garbage;
 
 #[derive(Default)]
 pub(in crate::ordered) struct Store {
@@ -97,32 +98,41 @@ impl Store {
         true
     }
 
-    /// Replaces the whole log.
-    pub fn install(&mut self, snapshot: Snapshot) {
+    /// Replaces the whole log, and returns the former one.
+    pub(super) fn install(&mut self, snapshot: Snapshot) -> Garbage {
         let before = (snapshot.get_metadata().index, snapshot.get_metadata().term);
         let hard = HardState { commit: before.0, ..self.hard.clone() };
-        *self = Self { hard, snapshot, snapshot_index: before.0, before, changed_index: before.0, ..Self::default() };
+        let new = Self { hard, snapshot, snapshot_index: before.0, before, changed_index: before.0, ..Self::default() };
+        let Self { snapshot, entries, .. } = std::mem::replace(self, new);
+        Garbage { snapshot: snapshot.data, entries, ..Garbage::default() }
     }
 
-    /// Whether Raft waits for a snapshot, or the log has outgrown the last one.
-    pub fn needs_snapshot(&self, log_bytes_min: usize) -> bool {
-        self.wants_snapshot.get() || self.entries_bytes > self.kept_bytes + self.snapshot.data.len().max(log_bytes_min)
+    /// Whether Raft waits for a newer snapshot.
+    pub fn wants_snapshot(&self) -> bool {
+        self.wants_snapshot.get()
     }
 
-    /// Stores a snapshot of this log, and drops the entries that it covers. Those after `needed_index` stay, as far as the log
-    /// then fits in `spare_bytes`.
-    pub fn compact(&mut self, snapshot: Snapshot, needed_index: u64, spare_bytes: usize) {
-        let index = snapshot.get_metadata().index;
-        (self.snapshot, self.snapshot_index) = (snapshot, index);
+    /// The bytes by which the entries have grown since the last snapshot was stored.
+    pub fn added_bytes(&self) -> usize {
+        self.entries_bytes.saturating_sub(self.kept_bytes)
+    }
+
+    /// Stores a snapshot of this log, and returns the former one with the entries that the new one covers. Those after
+    /// `needed_index` stay, as far as the log then fits in `spare_bytes`.
+    pub(super) fn compact(&mut self, snapshot: Snapshot, needed_index: u64, spare_bytes: usize) -> Garbage {
+        let (index, mut kept_bytes) = (snapshot.get_metadata().index, 0);
+        let stays = |entry: &&Entry| {
+            let stays = entry.index > index || (entry.index > needed_index && kept_bytes + bytes_of(entry) <= spare_bytes);
+            kept_bytes += if stays { bytes_of(entry) } else { 0 };
+            stays
+        };
+        let kept_count = self.entries.iter().rev().take_while(stays).count();
+        let kept = self.entries.split_off(self.entries.len() - kept_count);
+        let entries = std::mem::replace(&mut self.entries, kept);
+        self.before = entries.back().map_or(self.before, |last| (last.index, last.term));
+        (self.snapshot_index, self.entries_bytes, self.kept_bytes) = (index, kept_bytes, kept_bytes);
         self.wants_snapshot.set(false);
-        while self.before.0 < index
-            && (self.before.0 < needed_index || self.entries_bytes > spare_bytes)
-            && let Some(entry) = self.entries.pop_front()
-        {
-            self.before = (entry.index, entry.term);
-            self.entries_bytes -= bytes_of(&entry);
-        }
-        self.kept_bytes = self.entries_bytes;
+        Garbage { snapshot: std::mem::replace(&mut self.snapshot, snapshot).data, entries, ..Garbage::default() }
     }
 }
 
@@ -165,7 +175,7 @@ impl raft::Storage for Store {
     }
 }
 
-fn bytes_of(entry: &Entry) -> usize {
+pub(super) fn bytes_of(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }
 

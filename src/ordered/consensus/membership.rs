@@ -35,7 +35,7 @@ pub(in crate::ordered) fn found_if_new(group: &mut Group, host: &mut Host) {
 /// Whether a replica belongs to a founding that lost its quorum permanently before the group accepted a request.
 fn is_stillborn(group: &Group, host: &Host) -> bool {
     let (store, voters) = (group.raft.store(), &group.members.voters);
-    if !group.is_held() || group.machine.is_open || group.is_damaged || group.lineage.recoveries() > 0 {
+    if !group.is_held() || group.machine.is_open || group.is_damaged || group.is_loading() || group.lineage.recoveries() > 0 {
         return false;
     }
     let everyone: Vec<Node> = host.places.everyone.iter().copied().collect();

@@ -4,10 +4,13 @@
 //! requests of this node's clients (`client`).
 
 pub(super) mod codec;
+mod compaction;
 pub(super) mod elections;
 pub(super) mod group;
 pub(super) mod host;
+pub(super) mod jobs;
 mod leader;
+mod loading;
 mod log;
 pub(super) mod membership;
 pub(super) mod peers;

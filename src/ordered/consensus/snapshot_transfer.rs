@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use raft::eraftpb;
 
 use super::group::Lineage;
 use super::peers::Peers;
-use super::wire::Message;
+use super::wire::{self, Message};
 use crate::ordered::places::Node;
 use crate::peer::frame::FrameError;
 
@@ -24,7 +25,7 @@ pub(in crate::ordered) struct Bulk {
 struct Sending {
     /// The first snapshot is being sent.
     queue: VecDeque<(u8, Lineage, eraftpb::Message)>,
-    bytes: Vec<u8>,
+    /// The bytes of its data that were sent.
     sent_bytes: usize,
 }
 
@@ -42,36 +43,35 @@ impl Bulk {
 
     pub fn handle_taken(&mut self, node: Node, peers: &mut Peers) {
         let Some(sending) = self.sending.get_mut(&node) else { return };
-        if sending.sent_bytes == sending.bytes.len() {
-            sending.bytes = Vec::new();
+        if sending.queue.front().is_some_and(|(.., message)| sending.sent_bytes == message.get_snapshot().data.len()) {
+            sending.sent_bytes = 0;
             self.ended.extend(sending.queue.pop_front().map(|(group, _, message)| (group, message.to, true)));
         }
         self.send_piece(node, peers);
     }
 
     fn send_piece(&mut self, node: Node, peers: &mut Peers) {
-        let Some(Sending { queue, bytes, sent_bytes }) = self.sending.get_mut(&node) else { return };
+        let Some(Sending { queue, sent_bytes }) = self.sending.get_mut(&node) else { return };
         let Some((group, lineage, message)) = queue.front() else { return };
-        if bytes.is_empty() {
-            Message::Raft(*lineage, message.clone()).write(*group, bytes);
-            // The last piece marks the end, so the length prefix is not sent.
-            *sent_bytes = 4;
-        }
-        let piece = &bytes[*sent_bytes..bytes.len().min(*sent_bytes + PIECE_BYTES)];
-        *sent_bytes += piece.len();
-        if !peers.send(node, 0, &Message::Piece { is_last: *sent_bytes == bytes.len(), bytes: piece }) {
+        let data = &message.get_snapshot().data;
+        let part = &data[*sent_bytes..data.len().min(*sent_bytes + PIECE_BYTES)];
+        // The last piece marks the end, so no length prefix is sent.
+        let first = (*sent_bytes == 0).then(|| [&wire::snapshot_head(*group, *lineage, message)[..], part].concat());
+        *sent_bytes += part.len();
+        let piece = Message::Piece { is_last: *sent_bytes == data.len(), bytes: first.as_deref().unwrap_or(part) };
+        if !peers.send(node, 0, &piece) {
             self.handle_link(node);
         }
     }
 
     /// Adds a received piece. Returns the whole message after its last piece.
-    pub fn handle_piece(&mut self, node: Node, bytes: &[u8], is_last: bool) -> Result<Option<Vec<u8>>, FrameError> {
+    pub fn handle_piece(&mut self, node: Node, bytes: &[u8], is_last: bool) -> Result<Option<Bytes>, FrameError> {
         let joined = self.receiving.entry(node).or_default();
         if joined.len() + bytes.len() > u32::MAX as usize {
             return Err(FrameError("a snapshot longer than any group"));
         }
         joined.extend_from_slice(bytes);
-        Ok(if is_last { self.receiving.remove(&node) } else { None })
+        Ok(if is_last { self.receiving.remove(&node).map(Bytes::from) } else { None })
     }
 
     /// Handles a new or lost link: all transfers with that node are dropped.

@@ -115,6 +115,9 @@ impl<'a> Message<'a> {
                 Self::Raft(lineage, ref message) => {
                     begin(RAFT, &[lineage.0]);
                     write_raft(message, output);
+                    if message.msg_type == MessageType::MsgSnapshot {
+                        output.extend_from_slice(&message.get_snapshot().data);
+                    }
                 }
                 Self::Request(Request { origin, number, floor, client, is_hasty, body }) => {
                     begin(REQUEST, &[origin, number, floor]);
@@ -142,6 +145,15 @@ impl<'a> Message<'a> {
 
     /// Reads the group and the message from the bytes after the length prefix. Returns `None` for a kind of a later release.
     pub fn read(bytes: &'a [u8]) -> Result<Option<(u8, Self)>, FrameError> {
+        Self::read_in(bytes, None)
+    }
+
+    /// As `read`, without a copy of a snapshot's data.
+    pub fn read_shared(bytes: &'a Bytes) -> Result<Option<(u8, Self)>, FrameError> {
+        Self::read_in(bytes, Some(bytes))
+    }
+
+    fn read_in(bytes: &'a [u8], owner: Option<&Bytes>) -> Result<Option<(u8, Self)>, FrameError> {
         let reader = &mut Reader(bytes);
         let (kind, group) = (reader.u8()?, reader.u8()?);
         let message = match kind {
@@ -156,7 +168,7 @@ impl<'a> Message<'a> {
                 is_stopping: reader.u8()? != 0,
                 is_halted: reader.u8()? != 0,
             }),
-            RAFT => Self::Raft(Lineage(reader.u64()?), read_raft(reader)?),
+            RAFT => Self::Raft(Lineage(reader.u64()?), read_raft(reader, owner)?),
             REQUEST => Self::Request(Request {
                 origin: reader.u64()?,
                 number: position(reader)?,
@@ -206,6 +218,15 @@ pub(super) fn request_in(bytes: &[u8]) -> Option<Request<'_>> {
     Some(request)
 }
 
+/// Returns a message with a snapshot up to the snapshot's data, and without its length prefix.
+pub(super) fn snapshot_head(group: u8, lineage: Lineage, message: &eraftpb::Message) -> Vec<u8> {
+    let mut head = vec![RAFT, group];
+    head.put_u64s(&[lineage.0]);
+    write_raft(message, &mut head);
+    head
+}
+
+/// Writes all of a message but the data of its snapshot.
 fn write_raft(message: &eraftpb::Message, output: &mut Vec<u8>) {
     let eraftpb::Message { from, to, term, log_term, index, commit, commit_term, reject_hint, request_snapshot, .. } = *message;
     let kind = RAFT_KINDS.iter().position(|kind| *kind == message.msg_type).unwrap_or(RAFT_KINDS.len());
@@ -214,12 +235,12 @@ fn write_raft(message: &eraftpb::Message, output: &mut Vec<u8>) {
     output.put_sized(&message.context);
     match message.msg_type {
         MessageType::MsgAppend => codec::put_entries(message.entries.iter(), output),
-        MessageType::MsgSnapshot => codec::put_snapshot(message.get_snapshot(), output),
+        MessageType::MsgSnapshot => codec::put_snapshot_head(message.get_snapshot(), output),
         _ => {}
     }
 }
 
-fn read_raft(reader: &mut Reader<'_>) -> Result<eraftpb::Message, FrameError> {
+fn read_raft(reader: &mut Reader<'_>, owner: Option<&Bytes>) -> Result<eraftpb::Message, FrameError> {
     let mut message = eraftpb::Message {
         msg_type: *RAFT_KINDS.get(usize::from(reader.u8()?)).ok_or(FrameError("a message that Raft does not send"))?,
         reject: reader.u8()? != 0,
@@ -237,7 +258,7 @@ fn read_raft(reader: &mut Reader<'_>) -> Result<eraftpb::Message, FrameError> {
     };
     match message.msg_type {
         MessageType::MsgAppend => message.entries = codec::entries(reader, message.index)?.into(),
-        MessageType::MsgSnapshot => message.set_snapshot(codec::snapshot(reader)?),
+        MessageType::MsgSnapshot => message.set_snapshot(codec::snapshot(reader, owner)?),
         _ => {}
     }
     Ok(message)

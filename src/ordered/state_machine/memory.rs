@@ -32,7 +32,7 @@ impl Memory {
     }
 
     pub fn is_full(&self) -> bool {
-        self.live_bytes >= self.room_bytes / 5 * 4
+        self.live_bytes >= full_bytes(self.room_bytes)
     }
 
     /// Returns how much room a leader has left. `is_full`: some host of its group is full.
@@ -85,6 +85,11 @@ impl Memory {
         self.ticked_bytes = self.live_bytes;
         self.arena.set_limit(tight_bytes + self.room_bytes);
     }
+}
+
+/// Returns the bytes of items at which a node with this `--ordered_memory` refuses to add data.
+pub(crate) fn full_bytes(room_bytes: usize) -> usize {
+    room_bytes / 5 * 4
 }
 
 /// Returns the address space that the groups map with this `--ordered_memory`.

@@ -57,6 +57,14 @@ pub(super) struct Machine {
     scratch: Blocks,
 }
 
+/// The progress within an entry that is applied in parts.
+#[derive(Default)]
+pub(super) struct Applying {
+    /// Without the entry's head.
+    pub done_bytes: usize,
+    replay: Replay,
+}
+
 impl Machine {
     pub fn new(engine: Engine) -> Self {
         let (sessions, now, logged, anchor, notes, entry, scratch) = Default::default();
@@ -80,17 +88,27 @@ impl Machine {
     /// # Errors
     /// The entry does not fit this state. The state is unusable afterwards.
     pub fn apply(&mut self, entry: &[u8]) -> Result<(), FrameError> {
+        self.apply_part(entry, &mut Applying::default(), usize::MAX).map(drop)
+    }
+
+    /// Applies about `bytes_max` more of an entry, and returns whether that was all. Until then, the state must not be used.
+    ///
+    /// # Errors
+    /// As `apply`.
+    pub fn apply_part(&mut self, entry: &[u8], applying: &mut Applying, bytes_max: usize) -> Result<bool, FrameError> {
         if entry.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
-        let (reader, mut replay) = (&mut Reader(entry), Replay::default());
+        let (reader, replay) = (&mut Reader(entry), &mut applying.replay);
         let (time, clock) = (Timestamp { unix_ms: reader.u64()? }, Version::from_bits(reader.u64()?));
         if !Engine::is_possible(clock) || time.unix_ms / 1000 > u32::MAX.into() {
             return Err(FrameError("a time that no clock shows"));
         }
         let now = if self.now == Timestamp::default() { time } else { self.now };
+        reader.take(applying.done_bytes)?;
+        let later_bytes = reader.0.len().saturating_sub(bytes_max);
         let mut prepared = if entry.len() > SHORT_BYTES_MAX { reader.0 } else { &[] };
-        while !reader.0.is_empty() {
+        while reader.0.len() > later_bytes {
             if prepared.len() == reader.0.len() {
                 prepared = self.prepare(prepared);
             }
@@ -112,9 +130,23 @@ impl Machine {
                 _ => return Err(FrameError("an entry of a later release")),
             }
         }
-        self.engine.observe(clock);
-        (self.now, self.logged) = (self.now.max(time), self.logged.max(time));
-        Ok(())
+        applying.done_bytes = entry.len() - HEAD_BYTES - reader.0.len();
+        if reader.0.is_empty() {
+            self.engine.observe(clock);
+            (self.now, self.logged) = (self.now.max(time), self.logged.max(time));
+        }
+        Ok(reader.0.is_empty())
+    }
+
+    /// Lets the engine free memory, for a bounded time.
+    pub fn maintain(&mut self) {
+        _ = (0..MAINTENANCE_STEPS_MAX).all(|_| self.engine.tick(self.now, 256));
+    }
+
+    /// The memory of the items and their index.
+    pub fn live_bytes(&self) -> usize {
+        let statistics = self.engine.statistics();
+        (statistics.item_bytes + statistics.index_bytes) as usize
     }
 
     /// Prefetches the items that the short ones among these entries need. A long entry prefetches while it is applied.
@@ -166,15 +198,17 @@ impl Machine {
         self.sessions.values_mut().for_each(|session| session.heard_at = at);
     }
 
-    /// Continues to lead with the engine of `logged`, a state machine that has applied all proposed entries.
-    pub fn take_engine_of(&mut self, mut logged: Self, at: Monotonic) -> Result<(), FrameError> {
+    /// Continues to lead with the engine of `logged`, a state machine that has applied all proposed entries. Returns the
+    /// former engine.
+    pub fn take_engine_of(&mut self, mut logged: Self, at: Monotonic) -> Result<Engine, FrameError> {
         let mut next = Vec::new();
         next.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
         next.extend_from_slice(&self.entry);
         logged.apply(&next)?;
-        (self.engine, self.needs_time) = (logged.engine, true);
+        let former = std::mem::replace(&mut self.engine, logged.engine);
+        self.needs_time = true;
         self.lead(at);
-        Ok(())
+        Ok(former)
     }
 
     /// Becomes a follower again. Everything that this state machine has executed must be committed.
@@ -299,3 +333,5 @@ const HEAD_BYTES: usize = 16;
 const SHORT_BYTES_MAX: usize = 1024;
 /// Memory that is kept for the next entry, in bytes.
 const KEPT_BYTES_MAX: usize = 32 << 10;
+/// The most steps of an engine's maintenance at a time.
+const MAINTENANCE_STEPS_MAX: usize = 16;

@@ -4,7 +4,7 @@
 //!   save --> Note { topic 66, version: its serial } --> Log --asks--> two threads: one for syncs, one for spare files and cleaning
 //! ```
 //!
-//! A group needs the log from its last base on. When cleaning meets that base, the group is saved anew, one group a turn.
+//! A group needs the log from its last base on. When cleaning meets that base, the group is saved anew, one group at a time.
 //!
 //! On a full disk the other voters go on without this node. A group's only voter spends a reserve instead, for reads and deletes.
 //!
@@ -20,7 +20,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, unbounded};
 
 use crate::disk::{Action, End, Fault, Log, Origin, Position, Reader, Record, Recovered, Trouble};
-use crate::ordered::{GROUPS_COUNT, Keyspace, Restored, Save};
+use crate::ordered::{Keyspace, NeededSaves, Restored, Save};
 use crate::runtime::os::clock::Clock;
 use crate::runtime::os::disk_files::{Files, Job};
 use crate::runtime::os::disk_reserve::Reserve;
@@ -38,8 +38,8 @@ pub(crate) struct Disk {
     serials: Serials,
     /// Saves that are not durable, each with its place in the log.
     pending: VecDeque<(Position, u64)>,
-    /// Groups whose base lies in a file that is being cleaned.
-    unmoved: u64,
+    /// The serial of the last save that cleaning has passed.
+    cleaned: u64,
     /// When the log last heard how many bytes are live.
     told_at: Monotonic,
     has_trouble: bool,
@@ -47,27 +47,16 @@ pub(crate) struct Disk {
 }
 
 /// Saves are counted over all lives of a log.
+#[derive(Default)]
 pub(crate) struct Serials {
     last: u64,
-    /// By group, that of its last base; `u64::MAX` for none.
-    bases: [u64; GROUPS_COUNT as usize],
-}
-
-impl Default for Serials {
-    fn default() -> Self {
-        Self { last: 0, bases: [u64::MAX; GROUPS_COUNT as usize] }
-    }
+    needed: NeededSaves,
 }
 
 impl Serials {
-    fn note(&mut self, serial: u64, bases: u64) {
+    fn note(&mut self, serial: u64, save: &[u8]) {
         self.last = serial;
-        (0..).zip(&mut self.bases).filter(|(group, _)| bases >> group & 1 != 0).for_each(|(_, base)| *base = serial);
-    }
-
-    /// The groups that need this save, or an earlier one.
-    fn needing(&self, serial: u64) -> u64 {
-        (0..).zip(&self.bases).map(|(group, base)| u64::from(*base <= serial) << group).sum()
+        self.needed.note(serial, save);
     }
 }
 
@@ -95,7 +84,7 @@ pub(crate) fn read(folder: &Path, end: End) -> Result<Saved, String> {
     let mut result = Ok(());
     while let Some(records) = reader.next(files).map_err(|error| error.to_string())? {
         for (serial, save) in records.filter_map(save_in) {
-            result = result.and_then(|()| restored.take(save).map(|bases| serials.note(serial, bases)));
+            result = result.and_then(|()| restored.take(save).map(|_| serials.note(serial, save)));
         }
     }
     let recovered = reader.finish();
@@ -152,7 +141,7 @@ impl Disk {
             finished,
             serials,
             pending,
-            unmoved: 0,
+            cleaned: 0,
             told_at,
             has_trouble: false,
             reserve: None,
@@ -185,14 +174,12 @@ impl Disk {
 
     /// Writes what the keyspace wants saved. Behind its `flush`. False when this disk will never work again.
     pub fn write(&mut self, keyspace: &mut Keyspace, at: Monotonic) -> bool {
-        if self.unmoved != 0 && self.log.has_buffer() {
-            keyspace.save_anew(self.unmoved.trailing_zeros() as u8);
-        }
-        if let Some(Save { number, bytes, bases }) = keyspace.poll_save() {
-            self.serials.note(self.serials.last + 1, bases);
-            self.unmoved &= !bases;
-            let note = Record::Note { topic: TOPIC, version: Version::from_bits(self.serials.last), bytes: &bytes };
-            self.pending.push_back((self.log.append(&note), number));
+        self.append(keyspace);
+        if self.log.has_buffer()
+            && let unmoved @ 1.. = self.unmoved()
+        {
+            keyspace.save_anew(unmoved.trailing_zeros() as u8);
+            self.append(keyspace);
         }
         if at >= self.told_at + TELL_MS {
             self.told_at = at;
@@ -204,6 +191,19 @@ impl Disk {
         self.log.end_turn(Version::NONE, at);
         self.ask(at);
         self.review_trouble(keyspace)
+    }
+
+    fn append(&mut self, keyspace: &mut Keyspace) {
+        if let Some(Save { number, bytes, .. }) = keyspace.poll_save() {
+            self.serials.note(self.serials.last + 1, &bytes);
+            let note = Record::Note { topic: TOPIC, version: Version::from_bits(self.serials.last), bytes: &bytes };
+            self.pending.push_back((self.log.append(&note), number));
+        }
+    }
+
+    /// A bit for each group that needs a file that is being cleaned.
+    fn unmoved(&self) -> u64 {
+        self.serials.needed.groups_needing(self.cleaned)
     }
 
     fn tend_reserve(&mut self, keyspace: &mut Keyspace) {
@@ -222,11 +222,12 @@ impl Disk {
     }
 
     fn clean(&mut self) {
-        self.log.hold_files(self.unmoved != 0);
-        if self.unmoved == 0 && self.log.wants_cleaning() {
+        let is_moving = self.unmoved() != 0;
+        self.log.hold_files(is_moving);
+        if !is_moving && self.log.wants_cleaning() {
             self.log.clean(CLEANED_AT_ONCE, &mut |records, log| {
-                self.unmoved |= records.filter_map(save_in).last().map_or(0, |(serial, _)| self.serials.needing(serial));
-                log.hold_files(self.unmoved != 0);
+                self.cleaned = records.filter_map(save_in).last().map_or(self.cleaned, |(serial, _)| serial.max(self.cleaned));
+                log.hold_files(self.serials.needed.groups_needing(self.cleaned) != 0);
             });
         }
     }

@@ -15,6 +15,7 @@ use super::links::{Accepted, Links};
 use super::{Inbox, Order, Ordered};
 use crate::cluster::view::View;
 use crate::disk::End;
+use crate::engine::Engine;
 use crate::ordered::{Keyspace, Node, Places, TICK_MS};
 use crate::runtime::core::ToCore;
 use crate::runtime::core::ordered::{handle_notice, place_answers};
@@ -22,12 +23,19 @@ use crate::runtime::mesh::ordered::Answers;
 use crate::runtime::shared::Shared;
 use crate::time::{Monotonic, Timestamp};
 
+/// Gives a new engine its commands, databases and scripts.
+pub(crate) type Furnish = Arc<dyn Fn(&mut Engine) + Send + Sync>;
+
 /// All that the thread owns.
 pub(crate) struct Thread {
     pub keyspace: Keyspace,
     pub shared: Arc<Shared>,
     /// `None` without `--data_dir`, and after the disk has failed.
     pub disk: Option<Disk>,
+    /// `--ordered_copies`.
+    pub copies: u8,
+    /// For the engines of jobs.
+    furnish: Furnish,
     poll: mio::Poll,
     orders: Receiver<Order>,
     /// By core, its inbox and the answers of this turn.
@@ -51,12 +59,24 @@ struct Founding {
 
 impl Thread {
     /// `shared` has the handle that belongs to `inbox`.
-    pub fn new(keyspace: Keyspace, Inbox { poll, orders }: Inbox, shared: Arc<Shared>, cores: Vec<Sender<ToCore>>) -> Self {
+    pub fn new(
+        mut keyspace: Keyspace,
+        furnish: Furnish,
+        inbox: Inbox,
+        shared: Arc<Shared>,
+        cores: Vec<Sender<ToCore>>,
+    ) -> Self {
+        let Inbox { poll, orders } = inbox;
+        keyspace.work_in_steps(STEP_BYTES);
+        // Applies the committed entries of the log, before a client or another node waits for this thread.
+        keyspace.flush();
         let cores = cores.into_iter().map(|inbox| (inbox, Answers::default())).collect();
         Self {
             keyspace,
             shared,
             disk: None,
+            copies: 0,
+            furnish,
             poll,
             orders,
             cores,
@@ -83,7 +103,7 @@ impl Thread {
 
     pub(super) fn set_view(&mut self, view: &View) {
         self.founding = None;
-        self.keyspace.set_places(Places::of_view(view, self.shared.databases.ordered.copies));
+        self.keyspace.set_places(Places::of_view(view, self.copies));
         self.links.iter_mut().for_each(|links| links.set_view(view));
     }
 
@@ -117,8 +137,25 @@ impl Thread {
             self.disk.take_if(|disk| !disk.write(&mut self.keyspace, at));
             self.links.iter_mut().for_each(|links| links.send(&mut self.keyspace, at));
             self.answer();
+            self.start_jobs();
         }
         self.disk.map(|disk| disk.close(&self.shared.clock))
+    }
+
+    /// Gives each job a thread of its own. Only large groups have jobs, and seldom.
+    fn start_jobs(&mut self) {
+        while let Some(job) = self.keyspace.poll_job() {
+            let (failure, furnish, shared) = (job.failure(), self.furnish.clone(), self.shared.clone());
+            let run = move || {
+                let finished = job.run(&*furnish);
+                if let Some(ordered) = shared.services.ordered.get() {
+                    ordered.order(|thread| thread.keyspace.handle_finished(finished));
+                }
+            };
+            if std::thread::Builder::new().name("pbcache-compact".into()).spawn(run).is_err() {
+                self.keyspace.handle_finished(failure);
+            }
+        }
     }
 
     fn receive(&mut self, events: &mio::Events) {
@@ -142,7 +179,7 @@ impl Thread {
 
     fn wait(&mut self, events: &mut mio::Events) {
         self.handle().is_asleep.store(true, SeqCst);
-        let is_idle = self.orders.is_empty() && !self.links.as_ref().is_some_and(Links::has_input);
+        let is_idle = self.orders.is_empty() && !self.keyspace.has_work() && !self.links.as_ref().is_some_and(Links::has_input);
         let left_ms = if is_idle { self.tick_at.ms().saturating_sub(self.shared.clock.at().ms()) } else { 0 };
         // A signal ends the wait early, which does no harm.
         _ = self.poll.poll(events, Some(Duration::from_millis(left_ms)));
@@ -171,3 +208,5 @@ impl Thread {
 const FOUNDING_MS: u64 = 2 * calls::PAUSE_MS + 100;
 /// The same once such a call has come: the node hears of that ring's table meanwhile, and starts anew to join it.
 const CALLED_FOUNDING_MS: u64 = 10_000;
+/// The bytes of a large group that one turn loads or saves.
+const STEP_BYTES: usize = 1 << 20;

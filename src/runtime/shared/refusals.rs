@@ -23,7 +23,6 @@ use super::users::Users;
 use crate::limits;
 use crate::logging::Throttle;
 use crate::runtime::os::clock::unix_ms;
-use crate::users::DEFAULT;
 
 /// The refusals of one node.
 #[derive(Debug, Default)]
@@ -53,8 +52,7 @@ impl Refusals {
         static THROTTLE: Throttle = Throttle::new();
         let address = address.to_canonical();
         let is_local = address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
-        let lacks_password = || users.table().named(DEFAULT.as_bytes()).is_some_and(|account| account.user.needs_no_password);
-        if !self.is_protected.load(Relaxed) || is_local || !lacks_password() {
+        if !self.is_protected.load(Relaxed) || is_local || !users.is_open() {
             return false;
         }
         if THROTTLE.allows(&[], (unix_ms() / 1000) as u32) {

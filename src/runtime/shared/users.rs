@@ -76,6 +76,11 @@ impl Users {
         locked(&self.table).clone()
     }
 
+    /// Whether a client needs no password.
+    pub(crate) fn is_open(&self) -> bool {
+        self.table().named(crate::users::DEFAULT.as_bytes()).is_some_and(|account| account.user.needs_no_password)
+    }
+
     /// Replaces the table with the one that `next` builds from it.
     ///
     /// # Errors

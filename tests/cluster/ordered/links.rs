@@ -130,7 +130,6 @@ fn links_follow_the_secret_into_tls() {
 fn nodes_with_other_ordered_options_are_refused() {
     let (ring, own) = (joined(1, &["--ordered_prefix", "lock:"]), ring::addresses(1).remove(0));
     let others = [
-        "",
         "--database 2=ordered",
         "--database 3=ordered --ordered_prefix lock:",
         "--database 2=ordered --ordered_prefix lock: --ordered_copies 5",

@@ -45,6 +45,8 @@ fn an_ordered_database_that_the_ring_has_refused_can_be_taken_back() {
     let mut ring = Ring::joined(3, &options);
     assert_eq!(ask_all(&ring, 2, 1, "INCR"), ["1"; KEYS_COUNT]);
     ring.node(2).stop();
+    // The ring would add an empty database.
+    assert_eq!(ask_all(&ring, 0, 2, "INCR"), ["1"; KEYS_COUNT]);
     ring.options_of_all(&[&options[..], &["--database=2=ordered"]].concat());
     ring.restart(2);
     until(|| ask_all(&ring, 2, 0, "GET").iter().all(|reply| is_refusal(reply)));

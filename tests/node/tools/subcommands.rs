@@ -10,7 +10,7 @@ use support::node::{Node, program};
 use support::process::RunToEnd;
 use support::wait::until_ok;
 
-const ORDERS: [&str; 15] = [
+const ORDERS: [&str; 17] = [
     "status",
     "log",
     "wait",
@@ -26,6 +26,8 @@ const ORDERS: [&str; 15] = [
     "pin",
     "unpin",
     "pins",
+    "set",
+    "settings",
 ];
 
 /// Standard output and standard error of a command line that ends with this code.

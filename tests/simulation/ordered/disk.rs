@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use pbcache::ordered::{Restored, Save};
+use pbcache::ordered::{NeededSaves, Restored, Save};
 use pbcache::peer::frame::FrameError;
 use support::random::Random;
 
@@ -14,6 +14,9 @@ pub struct Disk {
     /// With the time at which each is synced.
     pending: VecDeque<(u64, Save)>,
     pub stalled_until: u64,
+    needed: NeededSaves,
+    /// The serial of the first durable save.
+    dropped_count: u64,
 }
 
 impl Disk {
@@ -28,17 +31,23 @@ impl Disk {
     /// The number of the next save, if it has become durable.
     pub fn sync(&mut self, now: u64) -> Option<u64> {
         let (_, save) = if self.has_news(now) { self.pending.pop_front()? } else { return None };
-        let (number, bases) = (save.number, save.bases);
-        self.durable.push_back(save);
-        while bases != 0 && self.durable[0].bases & !self.durable.iter().skip(1).fold(0, |all, save| all | save.bases) == 0 {
+        let number = save.number;
+        self.keep(save);
+        while self.durable.len() > 1 && self.needed.groups_needing(self.dropped_count) == 0 {
             self.durable.pop_front();
+            self.dropped_count += 1;
         }
         Some(number)
     }
 
+    fn keep(&mut self, save: Save) {
+        self.needed.note(self.dropped_count + self.durable.len() as u64, &save.bytes);
+        self.durable.push_back(save);
+    }
+
     pub fn lose_tail(&mut self, random: &mut Random) {
         let kept = if random.one_in(2) { 0 } else { random.below(self.pending.len() as u64 + 1) as usize };
-        self.durable.extend(self.pending.drain(..).take(kept).map(|(_, save)| save));
+        std::mem::take(&mut self.pending).into_iter().take(kept).for_each(|(_, save)| self.keep(save));
     }
 
     pub fn read(&self) -> Result<Restored, FrameError> {

@@ -2,7 +2,7 @@
 //!
 //! Lives here: these tests. Not here: the bytes of messages (`src/ordered/consensus/wire.rs`).
 
-use pbcache::ordered::{Client, Keyspace, Node, Options, Places, Restored, TICK_MS, Wishes};
+use pbcache::ordered::{Client, Keyspace, NeededSaves, Node, Options, Places, Restored, TICK_MS, Wishes};
 use pbcache::placement::NodeId;
 use pbcache::routing::{ShardId, Ticket};
 use pbcache::time::Monotonic;
@@ -51,7 +51,7 @@ fn a_damaged_save_is_refused_or_does_no_harm_to_the_process() {
     let mut refused_count = 0;
     for seed in seeds::sample(4) {
         println!("SIMULATION_SEED={seed}");
-        let mut world = founded(Plan { think_ms: 60, ..small_plan(seed) });
+        let mut world = founded(Plan { think_ms: 60, step_bytes: (seed % 2 == 0).then_some(64), ..small_plan(seed) });
         (world.damage_one_in, world.clients.are_busy) = (u64::MAX, true);
         world.run(1000);
         for _ in 0..20 {
@@ -133,7 +133,7 @@ fn saves_have_the_bytes_of_format_1() {
 fn a_node_starts_from_saves_of_format_1_and_from_none_that_is_cut() {
     let mut saves = Vec::new();
     for (line, (counter, value)) in SAVES.lines().zip([("$-1", "7"), ("1", "7"), ("1", "$-1")]) {
-        let bytes: Vec<u8> = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect();
+        let bytes = bytes_of(line);
         assert!((1..bytes.len()).all(|length| Restored::default().take(&bytes[..length]).is_err()));
         saves.push(bytes);
         let mut restored = Restored::default();
@@ -145,5 +145,44 @@ fn a_node_starts_from_saves_of_format_1_and_from_none_that_is_cut() {
     assert_eq!(saves.len(), 3);
 }
 
+/// The pieces of a base, between which an entry is saved.
+#[test]
+fn saves_in_pieces_have_the_bytes_of_format_2() {
+    let mut lone = Lone::start(Restored::default(), 1);
+    lone.ask(Ask::Set);
+    lone.saves.clear();
+    lone.keyspace.save_anew(0);
+    lone.flush();
+    lone.keyspace.work_in_steps(12);
+    lone.keyspace.save_anew(0);
+    lone.ask(Ask::Increment);
+    assert_eq!(lone.saves.join("\n"), SAVES_IN_PIECES.trim_end(), "other bytes need a new version of the format");
+}
+
+#[test]
+fn a_node_starts_after_any_piece_of_format_2_and_needs_only_the_pieces_after_the_last() {
+    let saves: Vec<Vec<u8>> = SAVES_IN_PIECES.lines().map(bytes_of).collect();
+    let start = |saves: &[Vec<u8>]| {
+        let mut restored = Restored::default();
+        saves.iter().for_each(|save| _ = restored.take(save).unwrap());
+        Lone::start(restored, 2)
+    };
+    let mut needed = NeededSaves::default();
+    for count in 1..=saves.len() {
+        assert_eq!(start(&saves[..count]).ask(Ask::Get("value")).lines().last(), Some("7"));
+        needed.note(count as u64, &saves[count - 1]);
+        assert_eq!([needed.groups_needing(1), needed.groups_needing(2)], [u64::from(count < saves.len()), 1]);
+    }
+    let mut lone = start(&saves[1..]);
+    assert_eq!([Ask::Get("value"), Ask::Get("counter")].map(|ask| lone.ask(ask)), ["$1\r\n7\r\n", "$1\r\n1\r\n"]);
+    assert_eq!(saves.len(), 4);
+}
+
+fn bytes_of(line: &str) -> Vec<u8> {
+    (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
+}
+
+/// A line for each save. The file never changes.
+const SAVES_IN_PIECES: &str = include_str!("../../data/formats/ordered/saves-2.txt");
 /// A line for each save. The file never changes.
 const SAVES: &str = include_str!("../../data/formats/ordered/saves-1.txt");

@@ -37,6 +37,8 @@ pub struct Plan {
     groups: u8,
     has_disks: bool,
     log_bytes_min: usize,
+    /// With a small step, each group counts as large. `None`: the nodes do all work at once.
+    step_bytes: Option<usize>,
     /// Greatest difference of two clocks.
     skew_ms: u64,
     /// Longest way of a message without a fault. A sync takes twice as long.
@@ -72,6 +74,7 @@ fn plan(seed: u64) -> Plan {
         has_ballast: random.one_in(10),
         scenes: (0..6).map(|_| random.pick(scenes::SCENES)).collect(),
         has_rushes: random.one_in(3),
+        step_bytes: random.pick(&[None, Some(64), Some(64), Some(1 << 10)]),
         mistake: None,
         reuses_voters: false,
     }
@@ -79,7 +82,16 @@ fn plan(seed: u64) -> Plan {
 
 /// Three nodes with disks, and two groups.
 fn small_plan(seed: u64) -> Plan {
-    Plan { nodes: 3, copies: 3, groups: 2, has_disks: true, has_ballast: false, has_rushes: false, ..plan(seed) }
+    Plan {
+        nodes: 3,
+        copies: 3,
+        groups: 2,
+        has_disks: true,
+        has_ballast: false,
+        has_rushes: false,
+        step_bytes: None,
+        ..plan(seed)
+    }
 }
 
 /// A ring at rest whose clients are idle.

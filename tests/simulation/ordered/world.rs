@@ -2,7 +2,7 @@
 //!
 //! Lives here: a node's turn, starts, crashes and changes of the table. Not here: when they happen (`scenes`), what must hold (`laws`).
 
-use pbcache::ordered::{Keyspace, Node, Options, Places, Status, TICK_MS};
+use pbcache::ordered::{Job, Keyspace, Node, Options, Places, Status, TICK_MS};
 use pbcache::placement::{Member, NodeId};
 use pbcache::time::{Monotonic, Timestamp};
 use pbcache::types;
@@ -58,6 +58,8 @@ pub struct Host {
     /// When it gets the newest table.
     pub table_at: u64,
     tick_at: u64,
+    /// The jobs of its other threads, each with the time at which it ends.
+    jobs: Vec<(u64, Job)>,
     /// By sender, the bytes of a message that is not whole.
     inputs: [Vec<u8>; HOSTS_MAX],
 }
@@ -109,6 +111,7 @@ impl World {
                 && (host.tick_at <= now
                     || self.clients.is_due(index, now)
                     || host.disk.has_news(now)
+                    || host.keyspace.as_ref().is_some_and(Keyspace::has_work)
                     || self.links.has_news(index, now))
             {
                 self.turn(index);
@@ -127,6 +130,10 @@ impl World {
         let host = &mut self.hosts[index];
         while let Some(number) = host.disk.sync(now) {
             keyspace.handle_saved(number);
+        }
+        for (_, job) in host.jobs.extract_if(.., |(at, _)| *at <= now) {
+            let fails = self.random.one_in(20);
+            keyspace.handle_finished(if fails { job.failure() } else { job.run(&|engine| engine.serve(types::built_in())) });
         }
         if host.table_at <= now {
             (host.places, host.table_at) = (self.places.clone(), NEVER);
@@ -184,6 +191,9 @@ impl World {
         if let Some(save) = keyspace.poll_save() {
             self.hosts[source].disk.write(save, self.now + self.random.below(2 * self.plan.latency_ms + 1));
         }
+        while let Some(job) = keyspace.poll_job() {
+            self.hosts[source].jobs.push((self.now + self.random.below(60), job));
+        }
         keyspace.answers().drain(|client, answer| {
             self.clients.hear(client, if self.damage_one_in > 0 { b"" } else { answer }, self.now, &mut self.broken);
         });
@@ -225,6 +235,10 @@ impl World {
         let restored = host.disk.read().expect("a node reads its own saves");
         let mut keyspace = Keyspace::new(options, restored, time, Monotonic::from_ms(self.now)).unwrap();
         keyspace.set_places(host.places.clone());
+        // A step takes a sync, so the ballast and slow disks get larger ones: the laws' timeouts assume a disk's usual bytes a second.
+        let scale = if plan.has_ballast { 512 } else { 1 + plan.latency_ms as usize / 2 };
+        plan.step_bytes.into_iter().for_each(|bytes| keyspace.work_in_steps((bytes * scale).min(32 << 10)));
+        host.jobs.clear();
         (host.keyspace, host.tick_at, host.start_at) = (Some(keyspace), self.now, NEVER);
         self.links.forget(index);
         self.clients.set_open(index, true);
@@ -351,6 +365,7 @@ impl Host {
             places: Places::default(),
             table_at: NEVER,
             tick_at: 0,
+            jobs: Vec::new(),
             inputs: Default::default(),
         }
     }

@@ -10,8 +10,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::extent::{Content, Extent};
 use crate::arena::Arena;
 use crate::call::Large;
+use crate::engine::Engine;
 
 /// The structures that a shard is freeing.
 pub(in crate::engine) struct Leaving {
@@ -52,6 +54,17 @@ impl Leaving {
         self.arena.discharge(freed_bytes);
         self.arena.note_leaving(freed_bytes, 0);
         true
+    }
+}
+
+impl Engine {
+    /// Takes all long structures out of an engine that is about to be dropped, so that another thread can free them.
+    pub(crate) fn take_structures(&mut self) -> Vec<Box<dyn Large>> {
+        let structure = |(_, extent): (usize, &mut Extent)| match &mut extent.content {
+            Content::Large(large, ..) => large.take(),
+            _ => None,
+        };
+        self.log.extents.iter_mut().filter_map(structure).collect()
     }
 }
 

@@ -811,8 +811,7 @@ impl Drop for Log {
         for (_, extent) in &self.extents {
             if let Content::Large(_, bytes, _) = extent.content {
                 self.arena.discharge(bytes);
-            }
-            if let Some(location) = extent.value_record()
+            } else if let Some(location) = extent.value_record()
                 && let Value::Pages(value) = self.value(self.record(location))
             {
                 pages.extend(value.numbers());

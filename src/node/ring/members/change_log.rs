@@ -50,6 +50,11 @@ pub(super) fn append(log: &mut Vec<LogLine>, before: &Table, table: &Table) {
             log.push(log_line("", format!("{} {verb} {}", pin.scope, pins::place_text(pin.next.as_ref()))));
         }
     }
+    for (name, value) in table.settings().all().filter(|(name, _)| before.settings().get(name) != table.settings().get(name)) {
+        let change = format!("{name} {}", if value.is_empty() { "default" } else { value });
+        event!("the ring has set {change}");
+        log.push(log_line("", change));
+    }
     if old.pace != ring.pace {
         let pace = ring.pace.map_or("default".into(), |pace| pace.to_string());
         log.push(log_line("", format!("pace {pace}")));

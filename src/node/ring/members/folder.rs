@@ -24,6 +24,11 @@ pub fn save(folder: &Path, me: &NodeId, table: &Table) -> std::io::Result<()> {
     files::replace(folder, FILE_NAME, &file::encode(&Saved { id: me.clone(), incarnation, table: table.clone() }))
 }
 
+/// The contents of the file, if it can be read. Changes nothing.
+pub(in crate::node) fn peek_file(folder: &Path) -> Option<Saved> {
+    file::decode(&fs::read(folder.join(FILE_NAME)).ok()?, unix_ms()).ok()
+}
+
 /// What the file in `--data_dir` says; `None` where there is none.
 ///
 /// # Errors

@@ -36,6 +36,7 @@ use crossbeam_channel::{Receiver, Sender, never, select};
 
 use self::addresses::{Places, Resolved};
 pub use self::change_log::LogLine;
+pub(in crate::node) use self::folder::peek_file;
 pub use self::folder::{FILE_NAME, read_file, save};
 pub(super) use self::founder::expects_call;
 use self::fronts::Fronts;
@@ -43,6 +44,7 @@ use self::questions::{Asker, Surveyed};
 pub(crate) use self::questions::{SURVEYS_MAX, reply};
 pub use self::state::{OnStatus, RingState};
 use super::gossip::{self, Handle, Notice};
+use super::settings::{Report, Target};
 use super::survey::{self, Blocker, Last, NodeFigures};
 use super::{left_file, obstacles, ordered, readiness};
 use crate::arena::Arena;
@@ -128,8 +130,10 @@ struct Compared {
 pub struct Members {
     pub(crate) begin: MembersConfig,
     pub(crate) cores: Cores,
-    client: RpcClient,
-    published: Arc<RingState>,
+    pub(super) client: RpcClient,
+    pub(super) published: Arc<RingState>,
+    /// `None` for an actor that a program has started by itself.
+    pub(in crate::node) settings: Option<Box<dyn Target>>,
     view: Option<Arc<View>>,
     /// Nodes that are being asked, and whether they are to be asked again behind that.
     asking: BTreeMap<String, bool>,
@@ -181,6 +185,7 @@ impl Members {
             called_at: Monotonic::LONG_AGO,
             cores,
             published,
+            settings: None,
             wants_gossip: view.is_some(),
             view,
             asking: BTreeMap::new(),
@@ -211,6 +216,7 @@ impl Members {
         let is_front = self.begin.table.get(self.begin.me.as_str()).is_some_and(|own| own.is_front);
         readiness::watch(&self.cores, &self.published, is_front);
         self.keep_pace();
+        self.apply_settings();
         self.tell_all();
         self.compare_with_seeds();
         if self.view.is_some() {
@@ -378,6 +384,17 @@ impl Members {
         });
     }
 
+    fn apply_settings(&mut self) {
+        self.settings.iter_mut().for_each(|target| target.apply(&self.begin.table));
+    }
+
+    /// This node's answer to `settings`.
+    pub(super) fn report(&self) -> Report {
+        let ring = self.begin.table.settings().all().filter(|(_, value)| !value.is_empty());
+        let ring = ring.map(|(name, value)| (name.into(), value.into())).collect();
+        Report { ring, ..self.settings.as_ref().map(|target| target.report()).unwrap_or_default() }
+    }
+
     /// Takes over what a table has that this one has not.
     fn merge(&mut self, bytes: &[u8]) -> Result<(), String> {
         let now_ms = unix_ms();
@@ -432,6 +449,9 @@ impl Members {
             return rejoining::look(self, self.cores.shared.clock.at());
         }
         self.save();
+        if before.settings() != self.begin.table.settings() {
+            self.apply_settings();
+        }
         self.renew_places();
         // Without replicas, the items here are the only ones.
         if state == Some(State::Removed) && self.begin.table.ring().redundancy > 1 {

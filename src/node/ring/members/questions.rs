@@ -23,7 +23,7 @@ use crate::node::ring::pins::Holdings;
 use crate::node::ring::room::Rooms;
 use crate::node::ring::settling::{Scope, Standing};
 use crate::node::ring::survey::{self, Survey};
-use crate::node::ring::{ordered, status, upstream_rules, users};
+use crate::node::ring::{ordered, settings, status, upstream_rules, users};
 use crate::node::start::start_thread;
 use crate::peer::frame::ToldCode;
 use crate::runtime::core::{Core, ToCore};
@@ -31,7 +31,7 @@ use crate::runtime::shared::requests::MembersRequest;
 
 /// Longest wait for a node that an order is passed on to: it may ask all others first. Who is told too early that there is no answer takes an
 /// order for refused that is obeyed.
-const ORDER_WAIT: Duration = Duration::from_secs(30);
+pub(super) const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// Questions that may wait for figures of other nodes at once.
 pub(crate) const SURVEYS_MAX: usize = 16;
 
@@ -44,6 +44,8 @@ pub(super) enum Asker {
     Operator(Words, OnAnswer),
     /// `stats ring` and its like.
     Client(OnStatus),
+    /// A thread of this node that has changed the table.
+    Table(Vec<u8>, OnAnswer),
 }
 
 /// What was found out for somebody who asks.
@@ -76,7 +78,14 @@ pub(super) fn answer(members: &mut Members, request: MembersRequest) {
 
 /// Answers at once, or first finds out what the answer needs.
 pub(super) fn hear(members: &mut Members, asker: Asker) {
-    let Asker::Operator(words, on_answer) = asker else { return survey(members, asker, Need::Survey) };
+    let (words, on_answer) = match asker {
+        Asker::Operator(words, on_answer) => (words, on_answer),
+        Asker::Client(_) => return survey(members, asker, Need::Survey),
+        Asker::Table(bytes, on_answer) => return on_answer(members.merge(&bytes).map(|()| String::new())),
+    };
+    if words.words().first() == Some(&"set") {
+        return settings::set_later(members, &words, on_answer);
+    }
     if words.is_about_groups() {
         return ordered::obey_later(&members.cores, &members.published, words, on_answer);
     }
@@ -179,7 +188,7 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
 
 fn refuse(asker: Asker) {
     match asker {
-        Asker::Operator(_, on_answer) => on_answer(Err(BUSY.into())),
+        Asker::Operator(_, on_answer) | Asker::Table(_, on_answer) => on_answer(Err(BUSY.into())),
         Asker::Client(tell) => tell(None),
     }
 }
@@ -194,6 +203,7 @@ pub(super) fn surveyed(members: &mut Members, Surveyed { asker, mut survey, mut 
     match asker {
         Asker::Operator(words, on_answer) => on_answer(orders::obey(members, &words, &survey, standing)),
         Asker::Client(tell) => tell(Some(&status::of(members, &survey))),
+        Asker::Table(..) => refuse(asker),
     }
 }
 

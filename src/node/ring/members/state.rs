@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use super::questions::{Asker, OnAnswer};
+use super::questions::{Asker, ORDER_WAIT, OnAnswer};
 use crate::cluster::view::View;
 use crate::node::control::Cores;
 use crate::node::control::rpc::{Caller, RpcClient};
@@ -24,6 +24,10 @@ use crate::runtime::shared::Shared;
 #[derive(Default)]
 pub struct RingState {
     pub(in crate::node) options: RingOptions,
+    /// `--minority`, or the table's value in its place.
+    pub(in crate::node) serves_in_minority: AtomicBool,
+    /// The table has `maxmemory-policy`.
+    pub(in crate::node) has_ring_policy: AtomicBool,
     /// For the walks over keys.
     pub(in crate::node) connections: crate::node::control::rpc::Pool,
     view: Mutex<Option<Arc<View>>>,
@@ -40,7 +44,7 @@ pub struct RingState {
     pub(in crate::node) is_removed: AtomicBool,
     endings: Endings,
     health: Mutex<Health>,
-    /// Each thread that obeys an order about the ordered groups holds one reference.
+    /// Each thread that obeys an order about the ordered groups or the settings holds one reference.
     pub(in crate::node::ring) groups_orders: Arc<()>,
 }
 
@@ -71,6 +75,23 @@ impl RingState {
         if let Some(questions) = &*self.questions.lock().unwrap_or_else(PoisonError::into_inner) {
             _ = questions.send(Asker::Operator(Words::parse(words), on_answer));
         }
+    }
+
+    /// The same, and waits for the answer. `None` without an actor.
+    pub(in crate::node) fn order_and_wait(&self, words: &str) -> Option<Result<String, String>> {
+        self.ask_and_wait(|on_answer| Asker::Operator(Words::parse(words), on_answer))
+    }
+
+    /// Has the actor merge the bytes of a table, and waits until they are in effect.
+    pub(in crate::node::ring) fn merge_table(&self, bytes: Vec<u8>) -> Result<(), String> {
+        self.ask_and_wait(|on_answer| Asker::Table(bytes, on_answer)).unwrap_or(Err("this node is stopping".into())).map(drop)
+    }
+
+    fn ask_and_wait(&self, asker: impl FnOnce(OnAnswer) -> Asker) -> Option<Result<String, String>> {
+        let questions = self.questions.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let (sender, answer) = crossbeam_channel::bounded(1);
+        _ = questions.send(asker(Box::new(move |answer| drop(sender.send(answer)))));
+        Some(answer.recv_timeout(ORDER_WAIT).unwrap_or_else(|_| Err("the ring does not answer; try again".into())))
     }
 
     /// Whether the members stand in a table that can change, rather than in a list of `--ringnode`.
@@ -106,7 +127,12 @@ impl RingState {
 
     /// The same for a node that was started with these options.
     pub(in crate::node) fn with_options(self, options: &RingOptions) -> Self {
-        Self { options: options.clone(), ..self }
+        Self { options: options.clone(), serves_in_minority: options.serves_in_minority.into(), ..self }
+    }
+
+    /// The options, under the table's settings.
+    pub(in crate::node) fn present_options(&self) -> RingOptions {
+        RingOptions { serves_in_minority: self.serves_in_minority.load(Ordering::Relaxed), ..self.options.clone() }
     }
 
     /// This node's client for requests to others; `None` where it can have no ring.

@@ -52,7 +52,7 @@ fn begin_ring(members: &mut Members) {
     arena.cede(*bytes);
     let options = ClusterOptions { handoff_rate: members.pace(), ..members.begin.options.clone() };
     let (replication, next) = (members.begin.replication, view.clone());
-    let ring_options = members.published.options.clone();
+    let ring_options = members.published.present_options();
     members.cores.tell_all(move |core| {
         let shard = &mut core.context.shard;
         shard.engine.replicate(replication);

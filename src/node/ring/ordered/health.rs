@@ -7,7 +7,8 @@
 //!
 //! Once met, rule 1 never applies again, so a ring change takes no running node out of its load balancer. A supervisor may start
 //! each node only when the previous one is ready. So rules 1 and 2 exempt the first nodes of a ring that does not serve yet, and
-//! rule 1 waits for unreachable hosts only for a bounded time.
+//! rule 1 waits for unreachable hosts only for a bounded time. They also exempt a node that has got its first ordered database while
+//! running: all nodes get it at once.
 //!
 //! Lives here: these rules; no I/O, no clock. Not here: polling (`ring::ordered::look`), detecting a first node (`node::ordered`).
 
@@ -32,6 +33,8 @@ pub(in crate::node) struct Health {
     has_served: bool,
     /// No group can serve before other nodes have started.
     pub is_first: bool,
+    /// The node was running before it had an ordered database.
+    pub is_added: bool,
     /// Consecutive polls that the Raft thread has not answered.
     pub missed_count: u32,
 }
@@ -94,7 +97,8 @@ impl Health {
         let mut say =
             |is_so: bool, (is_bad, hinders), text: String| found.extend(is_so.then_some(Finding { text, is_bad, hinders }));
         say(self.missed_count >= MISSED_MAX, (true, true), "the thread of the ordered groups is stuck".into());
-        let (status, is_spared) = (self.status.clone().unwrap_or_default(), self.is_first && !self.has_served);
+        let (status, is_spared) =
+            (self.status.clone().unwrap_or_default(), self.is_added || (self.is_first && !self.has_served));
         let text = "this node hosts no ordered groups, because its disk has failed; repair the disk, and restart the node";
         say(status.is_halted, (true, true), text.into());
         let leaderless = self.leaderless_count();
@@ -102,7 +106,7 @@ impl Health {
         say(leaderless > 0, (true, serves_nothing && !is_spared), leaderless_text(leaderless));
         say(
             leaderless == 0 && !self.has_served,
-            (false, true),
+            (false, !self.is_added),
             "this node has not found a leader of an ordered group yet".into(),
         );
         let owed = (status.mask(|group| group.is_hosted) & !self.joined).count_ones() as usize;

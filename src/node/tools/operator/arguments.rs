@@ -231,6 +231,18 @@ const ORDERS: &[Order] = &[
                  missing, and a lock may have two owners. The command needs --force while a member is unreachable. See --plan first.",
     },
     Order {
+        usage: "set NAME VALUE",
+        summary: "Change a setting of the ring, or add a database.",
+        detail: "NAME is `maxmemory-policy`, `minority` or `conflicts`, and VALUE as for that option, or `default` for each node's own. \
+                 `set database N=together,keep` or `N=ordered` adds a database that has no keys and no clients. Afterwards, releases before \
+                 0.10.26 cannot be members.",
+    },
+    Order {
+        usage: "settings",
+        summary: "List the settings that decide on loss.",
+        detail: "Each comes from the ring, or from the options of the node that is asked. Defaults are left out.",
+    },
+    Order {
         usage: "pace N",
         summary: "Limit the speed of transfers between nodes.",
         detail: "N is items per second and core: 0 for no limit, `default` for each node's --handoff_rate.",

@@ -93,6 +93,7 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
         ["status"] => told(&request, text::explained),
         ["log"] => told(&request, |log: &Vec<LogLine>| text::log(log)),
         ["pins"] => told(&request, |pins: &Vec<PinNow>| text::pins(pins)),
+        ["settings"] => told(&request, text::settings),
         ["ordered"] => told(&request, ordered::overview),
         ["ordered", _] => told(&request, ordered::recovery),
         ["copy", _] if request.arguments.is_plan => Err(Trouble::Silent("copy has no --plan".into())),
@@ -152,7 +153,7 @@ fn ask(request: &Request, order: &str) -> Result<Value, Trouble> {
         .arguments
         .order
         .first()
-        .is_some_and(|word| ["status", "log", "pins", "wait", "shrink"].contains(&word.as_str()));
+        .is_some_and(|word| ["status", "log", "pins", "settings", "wait", "shrink"].contains(&word.as_str()));
     let is_about_groups = request.arguments.order.first().is_some_and(|word| word == "ordered");
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
     let ask = |caller: &Caller| {

@@ -9,6 +9,7 @@ use crate::node::ring::members::LogLine;
 use crate::node::ring::orders::Outcome;
 use crate::node::ring::pins::{PinNow, RuleNow};
 use crate::node::ring::preview::Preview;
+use crate::node::ring::settings::Report;
 use crate::node::ring::status::{ChangeNow, Explained, NodeNow, Status};
 use crate::node::ring::survey::Transfer;
 use crate::node::tools::columns::align;
@@ -185,6 +186,14 @@ pub(super) fn pins(pins: &[PinNow]) -> String {
         [] => "nothing is pinned\n".into(),
         pins => columns(&["pin", "to", "state", "nodes"], 3, &pins.iter().map(row).collect::<Vec<_>>()),
     }
+}
+
+/// The settings of a node, each with its origin.
+pub(super) fn settings(Report { values, ring, .. }: &Report) -> String {
+    let of_ring = ring.iter().map(|(name, value)| format!("{name} {value} (ring)"));
+    let own = values.iter().filter(|(name, value)| ring.get(*name) != Some(*value));
+    let lines: Vec<String> = of_ring.chain(own.map(|(name, value)| format!("{name} {value} (this node's options)"))).collect();
+    if lines.is_empty() { "all settings have their defaults".into() } else { lines.join("\n") }
 }
 
 /// What came of an order.

@@ -219,7 +219,6 @@ impl Request<'_, '_> {
 }
 
 pub(crate) const NO_JOBS: &str = "ERR jobs do not run on ordered keys; use a script or a transaction";
-pub(crate) const NO_FLUSH_ALL: &str =
-    "ERR FLUSHALL leaves ordered databases as they are; send FLUSHDB to empty this one, or SELECT 0 to flush the cache";
+pub(crate) const NO_FLUSH_ALL: &str = "ERR FLUSHALL leaves ordered databases as they are; send FLUSHDB to empty this one, or FLUSHALL in a database that is not ordered";
 const TOO_LONG: &str = "ERR a value of an ordered key has 128 MB at most; keep longer ones in another database";
 const NO_TRACKING: &str = "ERR CLIENT TRACKING does not tell of changes of ordered keys; read them without tracking";

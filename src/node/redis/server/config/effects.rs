@@ -6,13 +6,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::table::POLICIES;
-use crate::engine::{Order, Victims};
 use crate::node::options::Options;
+use crate::node::options::ring_settings::{POLICIES, POLICY};
 use crate::node::redis::server::cluster::topology;
 use crate::node::redis::server::disk::NOT_SAVED;
 use crate::node::start::preflight;
 use crate::node::state::NodeState;
+use crate::node::{ring, ring_settings};
 use crate::runtime::shared::requests::ChannelRequest;
 use crate::runtime::shared::settings::Settings;
 
@@ -61,29 +61,29 @@ pub(super) fn set_memory(node: &mut NodeState, value: &str) -> Result<(), String
 pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
     let shared = &node.cores.shared;
     match shared.services.settings.control().policy {
-        _ if node.options.evictions_disabled || shared.databases.is_kept(place) || shared.databases.ordered.has(place) => {
-            "noeviction"
-        }
+        _ if shared.databases.is_kept(place) || shared.databases.ordered.has(place) => "noeviction",
+        "" if node.options.evictions_disabled => "noeviction",
         "" => "allkeys-lfu",
         policy => policy,
     }
 }
 
-/// The name says which keys may go. Their order is the engine's own under all names but `volatile-ttl`.
-fn victims(policy: &str) -> Victims {
-    match policy.split('-').next() {
-        Some("allkeys") => Victims::All,
-        Some("volatile") if policy == "volatile-ttl" => Victims::Expiring(Order::NearestExpiry),
-        Some("volatile") => Victims::Expiring(Order::LeastUsed),
-        _ => Victims::None,
+/// In a ring with a member table, the policy is that of all nodes.
+pub(super) fn set_policy(node: &mut NodeState, value: &str) -> Result<(), String> {
+    let has_started = node.cores.shared.services.channels.events.has_started.load(Relaxed);
+    let is_of_ring = node.ring.has_ring_policy.load(Relaxed);
+    if has_started && (is_of_ring || node.ring.view().is_some()) {
+        match node.ring.order_and_wait(&format!("set {POLICY} {value}")) {
+            Some(Ok(_)) => return Ok(()),
+            Some(Err(why)) if !why.ends_with(ring::settings::OLDER) => return Err(why),
+            _ => log::warn!("CONFIG SET {POLICY} changes only this node of a fixed or mixed ring; send it to all nodes"),
+        }
+    } else if is_of_ring {
+        // The table's policy is in effect already, and replaces that of the options.
+        return Ok(());
     }
-}
-
-pub(super) fn set_policy(node: &mut NodeState, value: &str) {
-    let victims = victims(value);
-    node.cores.tell_all(move |core| core.context.shard.engine.choose_victims(victims));
-    node.options.evictions_disabled = victims == Victims::None;
-    node.cores.shared.services.settings.control().policy = POLICIES.iter().find(|policy| **policy == value).unwrap_or(&"");
+    ring_settings::set_policy(&node.cores, POLICIES.iter().copied().find(|policy| *policy == value).unwrap_or_default());
+    Ok(())
 }
 
 pub(super) fn set_clients_max(node: &mut NodeState, value: &str) -> Result<(), String> {

@@ -12,6 +12,7 @@ use super::effects::{self, settings};
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
 use super::{events, output};
+use crate::node::options::ring_settings::POLICIES;
 use crate::node::redis::server::{disk, slow};
 use crate::node::state::NodeState;
 use crate::node::users;
@@ -20,16 +21,6 @@ const I32_MAX: i64 = i32::MAX as i64;
 const COUNT: Takes = Number(0, i64::MAX);
 const SMALL_COUNT: Takes = Number(0, I32_MAX);
 const PORT: Takes = Number(0, 65_535);
-pub(super) const POLICIES: &[&str] = &[
-    "volatile-lru",
-    "volatile-lfu",
-    "volatile-random",
-    "volatile-ttl",
-    "allkeys-lru",
-    "allkeys-lfu",
-    "allkeys-random",
-    "noeviction",
-];
 
 /// In the order of the names.
 #[rustfmt::skip]
@@ -94,7 +85,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         .check(|_, value| effects::only("0", value, "clients have no common limit; use client-output-buffer-limit")),
     remembered("maxmemory-eviction-tenacity", Number(0, 100), "10"),
     live("maxmemory-policy", Words(POLICIES), |node, place| effects::policy(node, place).into())
-        .set(effects::set_policy),
+        .try_set(effects::set_policy),
     remembered("maxmemory-samples", Number(1, I32_MAX), "5"),
     remembered("min-replicas-max-lag", SMALL_COUNT, "10").also("min-slaves-max-lag"),
     remembered("min-replicas-to-write", SMALL_COUNT, "0").also("min-slaves-to-write")

@@ -57,6 +57,9 @@ fn write(export: &Export, progress: &Progress) -> Result<String, String> {
     let mut source = Source::connect(&export.node)?;
     source.watch()?;
     let mut counts = Counts::new(export.may_skip);
+    if source.layout.is_apart {
+        counts.warn(layout::APART);
+    }
     let conflicts_count = if export.is_backup { backup::count_losers(&mut source, &mut counts)? } else { 0 };
     let mut writer = Writer {
         draft: Draft::create(&export.file, export.replaces)?,

@@ -40,9 +40,6 @@ impl Source {
             return Err(format!("{} is not a node of pbcache; check the address", node.address));
         }
         let layout = Layout::of(&mut client)?;
-        if layout.is_apart {
-            eprintln!("pbcache: {}.", super::layout::APART);
-        }
         Ok(Self { main, side, layout, client, watch: None })
     }
 
