@@ -67,7 +67,10 @@ impl Replay {
             self.large = Some(large);
             return Ok(());
         }
-        taken(engine.restore_structure(replica, large, self.copy))
+        // A snapshot's copy has no name, and a leader logs a structure without one whole at its next write. All replicas have a long
+        // one in this form, because the snapshot of its group was built from the log.
+        let is_shared = self.copy == Version::NONE && large.packed_bytes() > SHARED_BYTES_MIN;
+        taken(engine.restore_structure(replica, large, if is_shared { replica.version } else { self.copy }))
     }
 }
 
@@ -87,3 +90,5 @@ fn taken(restored: Restored) -> Result<(), &'static str> {
 
 const UNFIT: &str = "a record that does not fit the item";
 const UNKNOWN_TYPE: &str = "a value of a type that this node lacks";
+/// An ordered group with a longer structure is large.
+const SHARED_BYTES_MIN: usize = 8 << 20;

@@ -71,11 +71,11 @@ fn a_damaged_save_is_refused_or_does_no_harm_to_the_process() {
     assert!(refused_count > 0);
 }
 
-/// A lone node that syncs at once, and its saves in hexadecimal.
+/// A lone node that syncs at once, and its saves.
 struct Lone {
     keyspace: Keyspace,
     now: u64,
-    saves: Vec<String>,
+    saves: Vec<Vec<u8>>,
 }
 
 impl Lone {
@@ -99,8 +99,7 @@ impl Lone {
     fn flush(&mut self) {
         self.keyspace.flush();
         while let Some(save) = self.keyspace.poll_save() {
-            self.saves
-                .push(save.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| format!("{digit:x}")).collect());
+            self.saves.push(save.bytes.to_vec());
             self.keyspace.handle_saved(save.number);
             self.keyspace.flush();
         }
@@ -126,7 +125,7 @@ fn saves_have_the_bytes_of_format_1() {
     lone.flush();
     lone.ask(Ask::Increment);
     lone.ask(Ask::Delete);
-    assert_eq!(lone.saves.join("\n"), SAVES.trim_end(), "other bytes need a new version of the format");
+    assert_eq!(lone.saves, Vec::from_iter(SAVES.lines().map(bytes_of)), "other bytes need a new version of the format");
 }
 
 #[test]
@@ -156,7 +155,11 @@ fn saves_in_pieces_have_the_bytes_of_format_2() {
     lone.keyspace.work_in_steps(12);
     lone.keyspace.save_anew(0);
     lone.ask(Ask::Increment);
-    assert_eq!(lone.saves.join("\n"), SAVES_IN_PIECES.trim_end(), "other bytes need a new version of the format");
+    assert_eq!(
+        lone.saves,
+        Vec::from_iter(SAVES_IN_PIECES.lines().map(bytes_of)),
+        "other bytes need a new version of the format"
+    );
 }
 
 #[test]
@@ -176,6 +179,26 @@ fn a_node_starts_after_any_piece_of_format_2_and_needs_only_the_pieces_after_the
     let mut lone = start(&saves[1..]);
     assert_eq!([Ask::Get("value"), Ask::Get("counter")].map(|ask| lone.ask(ask)), ["$1\r\n7\r\n", "$1\r\n1\r\n"]);
     assert_eq!(saves.len(), 4);
+}
+
+/// Symptom: a queue stalled for seconds after a new leader took over. Cause: a list from a snapshot was logged whole at its next write.
+#[test]
+fn a_long_list_from_a_snapshot_is_logged_by_its_changes() {
+    let mut lone = Lone::start(Restored::default(), 1);
+    for count in 1..=35 {
+        lone.keyspace.tick();
+        let push = Ask::Other("eval return(redis.call('rpush',KEYS[1],string.rep('x',500000))) 1 _long");
+        assert_eq!(lone.ask(push), format!(":{count}\r\n"));
+    }
+    lone.saves.clear();
+    lone.keyspace.save_anew(0);
+    lone.flush();
+    let mut restored = Restored::default();
+    lone.saves.iter().for_each(|save| _ = restored.take(save).unwrap());
+    let mut next = Lone::start(restored, 2);
+    next.saves.clear();
+    assert_eq!(next.ask(Ask::Other("rpush _long x")), ":36\r\n");
+    assert!(next.saves.concat().len() < 1000);
 }
 
 fn bytes_of(line: &str) -> Vec<u8> {
