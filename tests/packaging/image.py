@@ -83,7 +83,7 @@ def outline(_program, folder):
 
 
 def node(program, folder):
-    """`docker run pbcache`, and then with variables, arguments and a volume."""
+    """`docker run pbcache`, then with variables, arguments and a volume, and with the command of a Redis."""
     image = build(program, folder)
     assert {"11211/tcp", "11211/udp", "11280/tcp"} <= set(image.ports)
     assert image.labels["org.opencontainers.image.licenses"] == "Apache-2.0"
@@ -111,6 +111,15 @@ def node(program, folder):
         assert "pbcache_ready 1" in get("http://127.0.0.2:11281/metrics")
         step("127.0.0.1", "kept")
         assert kept.stop(signal.SIGTERM) == 0
+
+    command = [*image.entrypoint, "redis-server", "--appendonly", "yes", "--protected-mode", "no"]
+    for count in (1, 2):
+        redis = Container(image, command, {}, [Volume(folder / "redis", "/data")])
+        redis.wait_until_passes(READY)
+        with socket.create_connection(("127.0.0.2", 6379), timeout=30) as connection:
+            connection.sendall(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
+            assert connection.recv(99) == b":%d\r\n" % count
+        assert redis.stop(signal.SIGTERM) == 0
 
 
 class Project:

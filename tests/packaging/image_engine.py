@@ -51,7 +51,7 @@ class Image:
         self.root, self.results = root, results
         self.user, self.entrypoint, self.health_check = "0:0", [], []
         self.environment = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
-        self.labels, self.ports = {}, []
+        self.labels, self.ports, self.workdir = {}, [], "/"
         self.lay_base()
         for keyword, rest in stage.instructions:
             self.interpret(keyword, rest)
@@ -90,6 +90,8 @@ class Image:
             subprocess.run(self.entering(["/bin/sh", "-c", rest]), env=self.environment, check=True)
         elif keyword in ("ENV", "LABEL"):
             (self.environment if keyword == "ENV" else self.labels).update(word.split("=", 1) for word in shlex.split(rest))
+        elif keyword == "WORKDIR":
+            self.workdir = rest
         elif keyword == "USER":
             self.user = rest
         elif keyword == "EXPOSE":
@@ -101,7 +103,8 @@ class Image:
             self.entrypoint = json.loads(rest)
 
     def entering(self, command):
-        return [shutil.which("chroot"), f"--userspec={self.user}", f"--groups={self.user.split(':')[1]}", str(self.root), *command]
+        user, group = self.user.split(":")
+        return [shutil.which("unshare"), f"--root={self.root}", f"--wd={self.workdir}", f"--setuid={user}", f"--setgid={group}", *command]
 
 
 @dataclass
