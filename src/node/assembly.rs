@@ -277,7 +277,7 @@ impl ControlPlane {
         });
         let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
         if plan.is_some() {
-            rpc_server::start(requests.facts, facts.clone(), keyspace.clone(), channels_sender)?;
+            rpc_server::start_with(requests.facts, facts.clone(), keyspace.clone(), persistence.clone(), channels_sender)?;
         }
         node.admin = admin.map(|admin| admin.start(facts.clone(), ways, caller)).transpose()?;
         let mut redis = RedisState::new(registry, keyspace, cross_node);

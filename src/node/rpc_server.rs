@@ -22,7 +22,7 @@ use super::statistics::{Facts, overview, replica_info};
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::node::control::Cores;
 use crate::node::control::rpc::{BUSY, PATIENCE, Request};
-use crate::node::disk::sync_cores;
+use crate::node::disk::{Persistence, sync_cores};
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::pubsub::RemoteSubscribers;
 use crate::node::redis::server::cluster::topology::Card;
@@ -49,9 +49,22 @@ pub fn start(
     keyspace: Keyspace,
     channels: Sender<ControlRequest>,
 ) -> Result<(), StartError> {
+    start_with(requests, facts, keyspace, Persistence::default(), channels)
+}
+
+/// As [`start`], for a node that may have a disk.
+pub(super) fn start_with(
+    requests: Receiver<MembersRequest>,
+    facts: Arc<Facts>,
+    keyspace: Keyspace,
+    persistence: Persistence,
+    channels: Sender<ControlRequest>,
+) -> Result<(), StartError> {
     let (cores, (sender, questions)) = (keyspace.cores.clone(), bounded(FACTS_QUESTIONS_MAX));
     let ring = facts.published.clone();
-    start_thread("pbcache-tell", move || questions.iter().for_each(|question| answer(&facts, &keyspace, &question)))?;
+    start_thread("pbcache-tell", move || {
+        questions.iter().for_each(|question| answer(&facts, &keyspace, &persistence, &question))
+    })?;
     let mut remote = RemoteSubscribers::new(cores.shared.services.scripts.subscribers.clone());
     start_thread("pbcache-hear", move || {
         while let Some(request) = receive(&requests, &mut remote) {
@@ -104,16 +117,16 @@ fn hear(
     Ok("")
 }
 
-fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
+fn answer(facts: &Facts, keyspace: &Keyspace, persistence: &Persistence, request: &MembersRequest) {
     let result = Request::decode(request.verb, &request.value).ok_or_else(|| UNKNOWN.into());
-    match result.and_then(|request| execute(facts, keyspace, request)) {
+    match result.and_then(|request| execute(facts, keyspace, persistence, request)) {
         Ok(text) => reply(&keyspace.cores, request, ToldCode::Text, text),
         Err(why) => reply(&keyspace.cores, request, ToldCode::Refused, why.into_bytes()),
     }
 }
 
 /// Returns the text of the reply, or the reason for a refusal.
-fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<Vec<u8>, String> {
+fn execute(facts: &Facts, keyspace: &Keyspace, persistence: &Persistence, request: Request<'_>) -> Result<Vec<u8>, String> {
     let cores = &keyspace.cores;
     let scripts = &cores.shared.services.scripts;
     match request {
@@ -138,6 +151,7 @@ fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<V
         Request::UpstreamsDigest => Ok(upstream_rules::digest(cores).into()),
         Request::FolderMarks => Ok(upstream_rules::marks(cores).into()),
         Request::Evictions => json(&Evictions::of(cores)?),
+        Request::Save(name) => json(&persistence.save_named(serde_json::from_slice(name).map_err(|_| UNKNOWN)?, cores)),
         Request::SystemClock => Ok(clock::system_ms().to_string().into()),
         Request::ChangeUsers(lines) => {
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, lines).map(|()| Vec::new())

@@ -20,6 +20,8 @@ pub(crate) struct Catalog {
     commands: Vec<Command>,
     ids: HashMap<&'static [u8], CommandId, ahash::RandomState>,
     twins: Vec<CommandId>,
+    /// The names of the commands that no user may run.
+    pub forbidden: Vec<String>,
 }
 
 /// A place in the catalog.

@@ -92,7 +92,8 @@ impl Table {
     /// The version behind this one.
     pub fn next(&self, draft: Draft, catalog: Arc<Catalog>) -> Self {
         let (epoch, mut last_id) = (self.epoch + 1, self.last_id);
-        let account = |(name, user): (String, Arc<User>)| {
+        let account = |(name, mut user): (String, Arc<User>)| {
+            catalog.forbidden.iter().for_each(|command| Arc::make_mut(&mut user).forbid(command, &catalog));
             let (id, narrowed_at) = match self.named(name.as_bytes()) {
                 Some(old) if old.user == user || user.covers(&old.user, &catalog) => (old.id, old.narrowed_at),
                 Some(old) => (old.id, epoch),

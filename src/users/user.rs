@@ -129,6 +129,14 @@ impl User {
         Ok(())
     }
 
+    /// Takes a command from all selectors.
+    pub fn forbid(&mut self, command: &str, catalog: &Catalog) {
+        let rule = format!("-{command}");
+        std::iter::once(&mut self.root)
+            .chain(&mut self.selectors)
+            .for_each(|selector| _ = selector.apply(rule.as_bytes(), catalog));
+    }
+
     /// Makes this the only password; with an empty one, none is needed.
     pub fn set_password(&mut self, password: &[u8]) {
         self.needs_no_password = password.is_empty();

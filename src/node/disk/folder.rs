@@ -62,7 +62,7 @@ impl Folder {
         };
         let mut is_adopted = false;
         if let Err(sentence) = check_owner(&path, &state, &node, &cluster) {
-            if !adopts && !has_moved(&path, &state, &node, options) {
+            if !adopts && !has_moved(&path, &state, &node, config) {
                 return Err(sentence);
             }
             log::warn!("adopting {place} from the node '{}' of the cluster {}", state.node, state.cluster);
@@ -235,16 +235,17 @@ pub(super) fn check_new(path: &Path, config: &Config) -> Result<(), String> {
 }
 
 /// Whether the folder is that of a lone node which is named after its machine's address, and only this address has changed: containers get
-/// a new one at each start.
-pub(super) fn has_moved(path: &Path, state: &State, node: &str, options: &Options) -> bool {
-    let is_derived = options.node_id.is_none()
-        && options.advertise.is_none()
-        && options.addresses.first().is_some_and(|address| address.ip().is_unspecified());
+/// a new one at each start. With Redis' defaults any address may change, because Redis' files belong to none.
+pub(super) fn has_moved(path: &Path, state: &State, node: &str, config: &Config) -> bool {
+    let options = &config.options;
     let port = |id: &str| id.parse::<SocketAddr>().ok().map(|address| address.port());
+    let is_on_all = options.addresses.first().is_some_and(|address| address.ip().is_unspecified());
+    let may_differ = |old: u16| config.redis.conf.is_on() || (is_on_all && Some(old) == port(node));
+    let is_derived = options.node_id.is_none() && options.advertise.is_none() && port(&state.node).is_some_and(may_differ);
     let is_alone = options.joins.is_empty() && options.ringnodes.is_empty();
     is_derived
         && is_alone
-        && (&state.cluster, port(&state.node)) == (&options.cluster_name, port(node))
+        && state.cluster == options.cluster_name
         && members::peek_file(path).is_some_and(|saved| saved.table.records().all(|record| record.id == saved.id))
 }
 
@@ -325,9 +326,10 @@ mod tests {
     #[test]
     fn only_a_lone_node_without_a_name_follows_the_address_of_its_machine() {
         let path = std::env::temp_dir().join(format!("pbcache-moved-{}", std::process::id()));
-        let options = |line: &str| Options::parse(line.split(' ').map(String::from), 1).unwrap();
+        let config = |line: &str| Config::parse(line.split(' ').map(String::from), 1).unwrap();
+        let options = |line: &str| config(line).options;
         let state = State { node: "127.0.0.2:7".into(), cluster: "pbcache".into(), ..State::default() };
-        let moved = |node, line| has_moved(&path, &state, node, &options(line));
+        let moved = |node, line| has_moved(&path, &state, node, &config(line));
         assert!(!moved("127.0.0.3:7", "-p 7"), "a node of a fixed ring has no table");
         ring::plan(&Options { data_dir: Some(path.clone()), ..options("-l 127.0.0.2:7") }).unwrap();
         assert!(moved("127.0.0.3:7", "-p 7") && !moved("127.0.0.3:8", "-p 8"));

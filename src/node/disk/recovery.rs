@@ -35,7 +35,7 @@ pub fn check(config: &Config) -> Result<(), String> {
     // The default id holds the port, which may be known only later.
     if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
         let node = ring::own_id(options).map_err(|error| error.0)?;
-        if !folder::has_moved(path, &state, &node, options) {
+        if !folder::has_moved(path, &state, &node, config) {
             folder::check_owner(path, &state, &node, &options.cluster_name)?;
         }
     }

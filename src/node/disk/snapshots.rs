@@ -12,6 +12,7 @@ use crossbeam_channel::bounded;
 use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
 use super::loading::name_keys;
+use super::named_saves::NamedSaves;
 use super::state::{Snapshot, State};
 use super::{Refused, STOPPING, SavePoint, Stage, voter};
 use crate::disk::{Fault, SnapshotWriter};
@@ -25,8 +26,9 @@ pub(super) struct Saving {
     /// A node without a log writes a snapshot at its stop.
     pub is_on: bool,
     running: Option<Attempt>,
-    /// Waits for a snapshot that begins after the running one.
-    queued: Option<Done>,
+    /// They wait for a snapshot that begins after the running one.
+    queued: Vec<Done>,
+    pub named: NamedSaves,
     saved_at: Instant,
     failed_at: Option<Instant>,
     /// The sentence on the damaged values that the last snapshot lacks.
@@ -59,7 +61,15 @@ struct SnapshotPlan {
 
 impl Saving {
     pub fn new(is_on: bool) -> Self {
-        Self { is_on, running: None, queued: None, saved_at: Instant::now(), failed_at: None, damage: None }
+        Self {
+            is_on,
+            running: None,
+            queued: Vec::new(),
+            named: NamedSaves::default(),
+            saved_at: Instant::now(),
+            failed_at: None,
+            damage: None,
+        }
     }
 
     pub fn growing(&self) -> Option<&Snapshot> {
@@ -68,7 +78,7 @@ impl Saving {
 
     /// Gives everybody who waits an error.
     pub fn cancel(&mut self, sentence: &str) {
-        let waiting = self.running.take().map(|attempt| attempt.done).into_iter().chain(self.queued.take());
+        let waiting = self.running.take().map(|attempt| attempt.done).into_iter().chain(self.queued.drain(..));
         waiting.for_each(|done| done(Err(sentence.into())));
     }
 }
@@ -96,14 +106,14 @@ pub(super) fn order_snapshot(keeper: &mut Keeper, done: Done) -> Result<(), Refu
     Ok(())
 }
 
-/// Orders a snapshot of all writes so far, behind a running one. It takes the place of one that nobody waits for.
+/// Orders a snapshot of all writes so far, behind a running one.
 pub(super) fn queue_snapshot(keeper: &mut Keeper, done: Done) {
-    keeper.saving.queued = Some(done);
+    keeper.saving.queued.push(done);
 }
 
 pub(super) fn handle_flush(keeper: &mut Keeper) {
-    if keeper.saving.is_on && !keeper.logging.is_on {
-        keeper.saving.queued.get_or_insert_with(|| Box::new(drop));
+    if keeper.saving.is_on && !keeper.logging.is_on && keeper.saving.queued.is_empty() {
+        queue_snapshot(keeper, Box::new(drop));
     }
 }
 
@@ -121,13 +131,12 @@ pub(super) fn tend_snapshots(keeper: &mut Keeper) -> Option<Duration> {
     if keeper.saving.running.is_some() {
         return None;
     }
-    let done = match keeper.saving.queued.take() {
-        Some(done) => done,
-        None => match time_until_due(keeper) {
-            Some(Duration::ZERO) => Box::new(drop),
-            pause => return pause,
-        },
-    };
+    let waiting = std::mem::take(&mut keeper.saving.queued);
+    let pause = if waiting.is_empty() { time_until_due(keeper) } else { Some(Duration::ZERO) };
+    if pause != Some(Duration::ZERO) {
+        return pause;
+    }
+    let done = Box::new(|result: Result<(), String>| waiting.into_iter().for_each(|done| done(result.clone())));
     begin_snapshot(keeper, done, Damage::Logged);
     keeper.saving.running.is_none().then_some(RETRY_PAUSE)
 }

@@ -59,6 +59,8 @@ use self::ordered::OrderedOptions;
 use self::redis::{RedisConf, RedisOptions};
 #[cfg(feature = "program")]
 use self::redis_conf::Sources;
+#[cfg(feature = "program")]
+pub(in crate::node) use self::redis_conf::words::split as split_as_redis;
 use self::ring::RingOptions;
 use self::scripts::ScriptOptions;
 use self::tls::TlsOptions;

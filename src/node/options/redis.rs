@@ -54,6 +54,8 @@ pub(crate) struct RedisConf {
     pub requirepass: Option<Directive>,
     /// The lines `user`.
     pub users: Vec<Directive>,
+    /// The commands that `rename-command` turns off.
+    pub forbidden: Vec<String>,
     /// A file of users that does not name `default` leaves that user as the directives have it.
     pub keeps_default_user: bool,
     /// Where Redis would have its data; first the file that it would load.

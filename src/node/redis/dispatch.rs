@@ -76,6 +76,10 @@ pub(in crate::node) fn answer(
             let (facts, keyspace) = (server::transfer::Facts::of(node), redis.keyspace.clone());
             on_worker(redis, question, request, move |_, _, answer| facts.answer(&keyspace, answer))
         }
+        Some(Query::BgSave) if let Some(name) = server::transfer::save_asked(&question.words) => {
+            let (disk, keyspace) = (node.persistence.clone(), redis.keyspace.clone());
+            on_worker(redis, question, request, move |_, _, answer| server::transfer::save(name, &disk, &keyspace, answer))
+        }
         Some(Query::JobHome)
             if node.cores.shared.databases.ordered.place_of(question.database, &question.words[2]).is_some() =>
         {

@@ -63,7 +63,10 @@ impl Sockets {
     /// told to stop after these checks, and has stopped when this returns.
     pub fn claim(config: &mut Config) -> Result<Arc<Self>, StartError> {
         if let Some(path) = &config.options.unix_socket {
-            check_path(path).map_err(|error| Endpoint::Unix(path).failure(&error))?;
+            // A predecessor still listens there.
+            let is_free =
+                |()| if config.takeover().is_some() { Ok(()) } else { when_free(PORT_WAIT, || Listener::probe_unix(path)) };
+            check_path(path).and_then(is_free).map_err(|error| Endpoint::Unix(path).failure(&error))?;
         }
         let (Claimed { inherited, probes, reservations }, offer) = match config.disk.takeover.clone() {
             Some(path) => inherit(config, &path).map(|(claimed, offer)| (claimed, Some(Arc::new(offer))))?,
@@ -165,7 +168,7 @@ impl Endpoint<'_> {
         let backlog = options.listen_backlog as i32;
         let listener = match self {
             Self::Clients(address) | Self::Redis(address) | Self::Shard(address) => Listener::tcp(address, backlog, true),
-            Self::Unix(path) => Listener::unix(path, options.unix_mask, backlog),
+            Self::Unix(path) => when_free(PORT_WAIT, || Listener::unix(path, options.unix_mask, backlog)),
         };
         Ok(self.listener(listener.map_err(|error| self.failure(&error))?.fd))
     }

@@ -242,7 +242,7 @@ pub fn assign_cpus(cores: u16) -> Vec<Option<usize>> {
     if cores as usize > allowed {
         log::warn!("{cores} cores share {allowed} CPUs: they are not pinned, and the extra cores add no speed");
     }
-    if cores as usize > allowed || allowed != cpus.len() {
+    if cores as usize > allowed || allowed != cpus.len() || crate::node::options::machine::has_cpu_quota() {
         return vec![None; cores as usize];
     }
     let topology = Topology::read(&Machine::default(), cpus.iter().map(|cpu| cpu.id));

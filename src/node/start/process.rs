@@ -100,6 +100,10 @@ pub fn claim_pidfile(config: &Config) {
 /// folder that only memcached's user can write to.
 fn write_pidfile(options: &Options) -> Result<(), StartError> {
     let Some(path) = &options.pidfile else { return Ok(()) };
+    if let Some(server) = server_named_in(path) {
+        log::warn!("option --pidfile: {} is that of a running {server}; running without the file", path.display());
+        return Ok(());
+    }
     let Err(error) = std::fs::write(path, format!("{}\n", std::process::id())) else { return Ok(()) };
     let failure = format!("option --pidfile: {} cannot be written: {error}", path.display());
     if options.daemon {
@@ -107,6 +111,13 @@ fn write_pidfile(options: &Options) -> Result<(), StartError> {
     }
     log::warn!("{failure}; running without the file");
     Ok(())
+}
+
+/// The server that a node is to replace, if the file has its process id. Any other process may have got the id of a dead one.
+fn server_named_in(pidfile: &Path) -> Option<&'static str> {
+    let id: u32 = std::fs::read_to_string(Some(pidfile).filter(|path| path.is_file())?).ok()?.trim().parse().ok()?;
+    let name = std::fs::read_to_string(format!("/proc/{id}/comm")).ok().filter(|_| id != std::process::id())?;
+    ["redis-server", "valkey-server", "memcached"].into_iter().find(|server| *server == name.trim())
 }
 
 impl Parent {

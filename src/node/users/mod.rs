@@ -50,7 +50,10 @@ impl Loaded {
     /// Reads the files that the options name.
     pub fn read(config: &Config, registry: &Registry) -> Result<Self, StartError> {
         let specs = registry.specs().iter().copied().chain(ROWS.iter().map(|row| row.definition.spec));
-        let catalog = Arc::new(Catalog::new(specs, ROWS.iter().map(|row| row.definition).chain(types::definitions())));
+        let mut catalog = Catalog::new(specs, ROWS.iter().map(|row| row.definition).chain(types::definitions()));
+        catalog.forbidden =
+            config.redis.conf.forbidden.iter().filter(|name| catalog.find(name.as_bytes()).is_some()).cloned().collect();
+        let catalog = Arc::new(catalog);
         let (files, options) = (config.users.files.clone(), &config.options);
         let draft = directives::read(&config.redis.conf, &catalog).map_err(StartError)?;
         let draft = files::read(&files, &catalog, draft).map_err(|why| StartError(format!("{why}.")))?;

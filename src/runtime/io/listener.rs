@@ -116,6 +116,15 @@ impl Listener {
         Ok(Reservation { address, _socket: socket })
     }
 
+    /// Fails if a process listens on this unix socket. A full queue counts as an answer.
+    pub(crate) fn probe_unix(path: &Path) -> io::Result<()> {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+        match socket.connect(&SockAddr::unix(path)?) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Ok(()),
+            _ => Err(io::Error::new(io::ErrorKind::AddrInUse, "another server listens there")),
+        }
+    }
+
     /// Listens on a unix socket; a stale file of that name is removed first.
     ///
     /// # Errors
@@ -123,6 +132,7 @@ impl Listener {
     pub fn unix(path: &Path, mask: u32, backlog: i32) -> io::Result<Self> {
         use std::os::unix::fs::{FileTypeExt, PermissionsExt};
         if std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
+            Self::probe_unix(path)?;
             std::fs::remove_file(path)?;
         }
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;

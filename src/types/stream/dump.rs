@@ -56,7 +56,7 @@ pub(crate) fn write(content: &Content<'_>, now_ms: u64) -> (Vec<u8>, u16) {
         let mut entries = Vec::new();
         view.each(first..view.count().min(first + BLOCK_ENTRIES), false, |entry| entries.push(entry));
         write_text(&raw_id(entries[0].id), &mut dump);
-        write_text(&node(&entries), &mut dump);
+        write_text(&node(&entries, false), &mut dump);
     }
     write_length(view.count(), &mut dump);
     [view.head().last, view.first_id(), view.head().deleted].into_iter().for_each(|id| write_id(id, &mut dump));
@@ -93,18 +93,18 @@ pub(crate) struct NodeEntry {
 
 /// The id and the listpack of one node, for `pbcache export`. There is at least one entry.
 #[cfg(feature = "program")]
-pub(crate) fn write_node(shown: &[NodeEntry]) -> Vec<u8> {
+pub(crate) fn write_node(shown: &[NodeEntry], pads_lengths: bool) -> Vec<u8> {
     let (mut spaces, mut entries, mut dump) = (vec![Vec::new(); shown.len()], Vec::new(), Vec::new());
     for (entry, space) in shown.iter().zip(&mut spaces) {
         entries.push(Entry::of(entry.id, &entry.words.iter().map(Vec::as_slice).collect::<Vec<_>>(), space));
     }
     write_text(&raw_id(entries[0].id), &mut dump);
-    write_text(&node(&entries), &mut dump);
+    write_text(&node(&entries, pads_lengths), &mut dump);
     dump
 }
 
-fn node(entries: &[Entry<'_>]) -> Vec<u8> {
-    let (first, mut list) = (entries[0], Listpack { bytes: vec![0; 6], count: 0 });
+fn node(entries: &[Entry<'_>], pads_lengths: bool) -> Vec<u8> {
+    let (first, mut list) = (entries[0], Listpack { bytes: vec![0; 6], count: 0, pads_lengths });
     [entries.len(), 0, first.pairs_count].into_iter().for_each(|number| list.number(number as u64));
     first.pairs().for_each(|(name, _)| list.text(name));
     list.number(0);
@@ -121,7 +121,7 @@ fn node(entries: &[Entry<'_>]) -> Vec<u8> {
         }
         list.number((list.count - start) as u64);
     }
-    let Listpack { mut bytes, count } = list;
+    let Listpack { mut bytes, count, .. } = list;
     bytes.push(0xff);
     let length = bytes.len() as u32;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
@@ -185,6 +185,8 @@ fn raw_id(id: Id) -> [u8; 16] {
 struct Listpack {
     bytes: Vec<u8>,
     count: usize,
+    /// A length of 14, 21 or 28 ones takes a byte more, as in Redis 7.0. Redis 8.8 and Valkey 9.1 refuse that.
+    pads_lengths: bool,
 }
 
 impl Listpack {
@@ -212,7 +214,7 @@ impl Listpack {
         self.bytes.extend_from_slice(body);
         // The length again, to be read backwards: 7 bits a byte.
         let length = head.len() + body.len();
-        let highest = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|bound| length >= **bound).count();
+        let highest = ((length + usize::from(self.pads_lengths && length > 127)).ilog2() / 7) as usize;
         let byte = |place: usize| (length >> (7 * place)) as u8 & 0x7f | u8::from(place < highest) << 7;
         self.bytes.extend((0..=highest).rev().map(byte));
         self.count += 1;

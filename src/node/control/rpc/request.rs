@@ -50,6 +50,8 @@ pub(crate) enum Request<'a> {
     FolderMarks,
     /// The node's count of evictions, in JSON (`redis::server::transfer`). Release 0.8 and earlier refuse it.
     Evictions,
+    /// Begins the save with this name, and returns its state in JSON (`redis::server::transfer`). Release 0.10.25 and earlier refuse it.
+    Save(&'a [u8]),
     /// The time of the node's system, in Unix milliseconds (`ring::clock_steps`). Release 0.10.15 and earlier refuse it.
     SystemClock,
     /// Replaces or removes users, one for each line (`users::spread`).
@@ -87,6 +89,7 @@ impl<'a> Request<'a> {
             Self::UpstreamsDigest => plain(MemberVerb::Keys, UPSTREAMS_DIGEST),
             Self::FolderMarks => plain(MemberVerb::Keys, FOLDER_MARKS),
             Self::Evictions => plain(MemberVerb::Keys, EVICTIONS),
+            Self::Save(name) => named(SAVE, name),
             Self::SystemClock => plain(MemberVerb::Keys, SYSTEM_CLOCK),
             Self::ChangeUsers(lines) => named(CHANGE_USERS, lines),
             Self::ScanKeys(look) => plain(MemberVerb::Keys, look),
@@ -112,6 +115,7 @@ impl<'a> Request<'a> {
                 UPSTREAMS_DIGEST => Self::UpstreamsDigest,
                 FOLDER_MARKS => Self::FolderMarks,
                 EVICTIONS => Self::Evictions,
+                _ if bytes.starts_with(SAVE) => Self::Save(&bytes[SAVE.len()..]),
                 SYSTEM_CLOCK => Self::SystemClock,
                 _ if bytes.starts_with(CHANGE_USERS) => Self::ChangeUsers(&bytes[CHANGE_USERS.len()..]),
                 _ if bytes.starts_with(SUBSCRIBERS) => Self::Subscribers(&bytes[SUBSCRIBERS.len()..]),
@@ -132,6 +136,7 @@ const USERS_DIGEST: &[u8] = b"digest of users 1";
 const UPSTREAMS_DIGEST: &[u8] = b"digest of upstreams 1";
 const FOLDER_MARKS: &[u8] = b"marks of folders 1";
 const EVICTIONS: &[u8] = b"evictions 1";
+const SAVE: &[u8] = b"save 1\n";
 const SYSTEM_CLOCK: &[u8] = b"system clock 1";
 const CHANGE_USERS: &[u8] = b"users 1\n";
 const SUBSCRIBERS: &[u8] = b"subscribers 1\n";
@@ -172,6 +177,7 @@ mod tests {
         check(Request::UpstreamsDigest, 19, b"digest of upstreams 1");
         check(Request::FolderMarks, 19, b"marks of folders 1");
         check(Request::Evictions, 19, b"evictions 1");
+        check(Request::Save(b"7"), 19, b"save 1\n7");
         check(Request::ChangeUsers(b"gone bob\n"), 19, b"users 1\ngone bob\n");
         check(Request::ScanKeys(br#"{"core":0}"#), 19, br#"{"core":0}"#);
     }

@@ -16,7 +16,7 @@ mod lines;
 pub(super) mod names;
 mod network;
 mod translation;
-mod words;
+pub(super) mod words;
 
 use std::collections::BTreeMap;
 

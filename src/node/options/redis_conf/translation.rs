@@ -34,6 +34,7 @@ impl Translation {
         self.limits()?;
         self.disk()?;
         self.process()?;
+        self.forbid_commands()?;
         let has_users = self.users()?;
         let has_plain_port = network::translate(&mut self)?;
         // The admin listener shows statistics to every local user, which Redis would then refuse.
@@ -181,6 +182,11 @@ impl Translation {
         let (appendonly, fsync, save) =
             (self.take_or("appendonly", "no"), self.take_or("appendfsync", "everysec"), self.save());
         let (has_log, has_save) = (is_yes(&appendonly)?, self.applies(&save) && !save.values.is_empty());
+        let stops = ["shutdown-on-sigterm", "shutdown-on-sigint"].map(|name| self.take(name));
+        let asks_for_save = |stop: &Directive| stop.value().to_ascii_lowercase().split(' ').any(|word| word == "save");
+        let (saving, others): (Vec<_>, Vec<_>) = stops.into_iter().flatten().partition(asks_for_save);
+        self.directives.extend(others);
+        let only_at_stop = saving.first().filter(|_| !has_save && !has_log);
         let dump = self.take_or("dbfilename", DUMP_FILE).value();
         let logs = [self.take_or("appenddirname", APPEND_FOLDER).value(), self.take_or("appendfilename", APPEND_FILE).value()];
         let mut files = logs.to_vec();
@@ -193,6 +199,7 @@ impl Translation {
                 () if has_log && fsync.value().eq_ignore_ascii_case("always") => self.set("durability", "always", &appendonly),
                 () if has_log => self.set("durability", "everysec", &appendonly),
                 () if has_save => self.set("durability", "snapshot", &save),
+                () if only_at_stop.is_some() => self.set("durability", "snapshot", &saving[0]),
                 // Every shipped file has `appendonly no`, and counts on Redis' snapshots.
                 () if self.value("use") == Some("sessions") => {
                     self.set("durability", if save.values.is_empty() { "none" } else { "snapshot" }, &appendonly)
@@ -200,7 +207,7 @@ impl Translation {
                 () => {}
             }
             self.pass_on(fsync);
-            if !self.has_own("snapshot_every") {
+            if !self.has_own("snapshot_every") && only_at_stop.is_none() {
                 self.pass_on(save);
             }
         }
@@ -244,6 +251,16 @@ impl Translation {
         let ignored = self.take("stop-writes-on-bgsave-error");
         self.sources.conf.ignored.extend(ignored.map(|directive| directive.name));
         self.set_default("enable_shutdown", 1);
+        Ok(())
+    }
+
+    fn forbid_commands(&mut self) -> Result<(), Refusal> {
+        for directive in self.take_all("rename-command") {
+            match &directive.values[..] {
+                [name, other] if other.is_empty() => self.sources.conf.forbidden.push(name.to_ascii_lowercase()),
+                _ => return Err(directive.refusal(NO_RENAMING)),
+            }
+        }
         Ok(())
     }
 
@@ -306,11 +323,6 @@ const UNSUPPORTED: &[Unsupported] = &[
         why: "modules of Redis cannot be loaded; remove the line if no client needs the module's commands",
     },
     Unsupported {
-        names: &["rename-command"],
-        harmless: &[],
-        why: "commands keep their names; forbid them by a rule instead, such as `user default on >PASSWORD ~* &* +@all -flushall`",
-    },
-    Unsupported {
         names: &["unixsocketgroup"],
         harmless: &[""],
         why: "the socket has the group of the process; start the node in that group, or set the setgid bit of the socket's folder",
@@ -318,6 +330,8 @@ const UNSUPPORTED: &[Unsupported] = &[
     Unsupported { names: &["rdma-port"], harmless: &["0"], why: "RDMA is not supported; let the clients use TCP" },
 ];
 
+const NO_RENAMING: &str =
+    "commands keep their names; turn one off by the new name \"\", or for some users by a rule such as -flushall";
 /// The origin of a directive that nobody has given.
 const DEFAULTS: &str = "Redis' defaults";
 /// Valkey's names for settings of CONFIG, each with Redis' name.

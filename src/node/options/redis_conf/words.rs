@@ -9,7 +9,7 @@
 //! Lives here: that syntax. Not here: lines (`lines`), the meaning of words (`translation`).
 
 /// Splits a line. The error is a sentence that repeats nothing of it: it may hold a password.
-pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
+pub(in crate::node) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut rest = line.as_bytes().trim_ascii_start();
     while !rest.is_empty() {

@@ -1,4 +1,5 @@
 //! `INFO transfer`: the node's limits and the evictions of all members, for `pbcache import` and `pbcache export`.
+//! `BGSAVE TRANSFER NUMBER`: the state of the save with that name on all members, which its first use begins.
 //!
 //! The node asks the other members over its own links. So a tool needs one address, one password and one certificate.
 //!
@@ -13,6 +14,8 @@ use crate::call::Answer;
 use crate::key::{self, TOGETHER};
 use crate::node::control::Cores;
 use crate::node::control::rpc::{PeerReply, Request, at_once};
+use crate::node::disk::{Persistence, SaveState};
+use crate::node::options::Durability;
 use crate::node::redis::Done;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::state::NodeState;
@@ -31,6 +34,9 @@ pub(in crate::node) struct Facts {
     /// SCAN of database 0 covers only the node's slots, except in a transaction.
     pub has_slots: bool,
     pub allows_scans: bool,
+    /// The node has a log or snapshots.
+    #[serde(default)]
+    pub has_disk: bool,
     /// By node id; `None` for a member that has not answered.
     pub members: BTreeMap<String, Option<Evictions>>,
 }
@@ -49,10 +55,36 @@ pub(in crate::node::redis) fn is_asked(words: &[Vec<u8>]) -> bool {
     matches!(words, [_, section] if section.eq_ignore_ascii_case(b"transfer"))
 }
 
+/// The name of the save, in `BGSAVE TRANSFER NUMBER`.
+pub(in crate::node::redis) fn save_asked(words: &[Vec<u8>]) -> Option<u64> {
+    let [_, word, name] = words else { return None };
+    str::from_utf8(name).ok()?.parse().ok().filter(|_| word.eq_ignore_ascii_case(b"transfer"))
+}
+
+/// Answers with the state of each member, by its id. May wait for other nodes.
+pub(in crate::node::redis) fn save(name: u64, persistence: &Persistence, keyspace: &Keyspace, answer: &mut Answer<'_>) -> Done {
+    let own = persistence.save_named(name, &keyspace.cores);
+    let states: BTreeMap<&str, SaveState>;
+    let view = keyspace.published.view();
+    if let Some((view, client)) = view.as_ref().zip(keyspace.rpc_client()) {
+        let ask = |address: &str| match client.call(address, Request::Save(name.to_string().as_bytes())) {
+            Ok(reply) if reply.is_busy() => SaveState::Running,
+            Ok(reply) => reply.json().unwrap_or_default(),
+            Err(_) => SaveState::Failed("it does not answer".into()),
+        };
+        let answers = at_once(&view.nodes, |node| if node.peer == view.me { own.clone() } else { ask(&node.entry.address) });
+        states = view.nodes.iter().map(|node| node.entry.id.as_str()).zip(answers).collect();
+    } else {
+        states = [("", own)].into();
+    }
+    answer.verbatim(&serde_json::to_string(&states).unwrap_or_default());
+    Ok(())
+}
+
 impl Facts {
     /// All but the members.
     pub(in crate::node::redis) fn of(node: &NodeState) -> Self {
-        let databases = &node.cores.shared.databases;
+        let (databases, settings) = (&node.cores.shared.databases, node.persistence.settings());
         let prefix = |number| match databases.place_of(number) {
             place if place == 0 || place >= TOGETHER || key::pins::is_pinned(place) || databases.ordered.has(place) => {
                 Vec::new()
@@ -65,6 +97,7 @@ impl Facts {
             prefix_database: databases.ordered.numbers().next().filter(|_| !databases.ordered.prefixes().is_empty()),
             has_slots: databases.is_cluster(),
             allows_scans: !node.options.dump_disabled,
+            has_disk: settings.has_log || settings.durability != Durability::None || !settings.save.is_empty(),
             members: BTreeMap::new(),
         }
     }

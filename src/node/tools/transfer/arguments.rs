@@ -38,7 +38,11 @@ pub(super) enum Sources {
 
 /// `--database`: the node's number for each database of the source.
 #[derive(Clone, Default)]
-pub(super) struct DatabaseMap(BTreeMap<u64, u64>);
+pub(super) struct DatabaseMap {
+    targets: BTreeMap<u64, u64>,
+    /// The database that the sources' URLs name. Their others are left out.
+    pub only: Option<u64>,
+}
 
 pub(super) struct Export {
     pub file: PathBuf,
@@ -64,7 +68,8 @@ pub(super) enum Family {
 
 pub(in crate::node::tools) fn import_command() -> Command {
     let detail = "SOURCE is an RDB file, an append-only file or folder, - for standard input, or a live server: redis://HOST:PORT, \
-                  rediss:// with TLS, valkey://, valkeys://, memcached://. Keys of the same names are replaced, except by memcached's items.";
+                  rediss:// with TLS, valkey://, valkeys://, unix:///PATH, memcached://. /N behind the port takes one database. \
+                  Keys of the same names are replaced, except by memcached's items.";
     let summary = "Load the data of Redis, Valkey or memcached into a node or a ring.";
     usage::command("import", "pbcache import SOURCE... --node HOST:PORT [OPTIONS]", summary, detail)
         .arg(Arg::new("SOURCE").num_args(1..).action(ArgAction::Append).required(true).value_hint(ValueHint::AnyPath))
@@ -106,7 +111,8 @@ impl Import {
 
     fn of(given: &ArgMatches) -> Result<Self, String> {
         let all = |name| given.get_many::<String>(name).into_iter().flatten().map(String::as_str);
-        let sources = Sources::of(&all("SOURCE").collect::<Vec<_>>(), given)?;
+        let words: Vec<&str> = all("SOURCE").collect();
+        let sources = Sources::of(&words, given)?;
         let (checks, follows) = (given.get_flag("check"), given.get_flag("follow"));
         if follows && !matches!(sources, Sources::Redis(_)) {
             return Err("--follow needs a live Redis or Valkey; give redis://HOST:PORT as the source".into());
@@ -115,7 +121,13 @@ impl Import {
             return Err("--check writes nothing, so it cannot follow; leave out one of them".into());
         }
         let node = if checks { None } else { Some(node(given)?) };
-        Ok(Self { sources, node, follows, may_skip: given.get_flag("skip"), databases: DatabaseMap::of(all("database"))? })
+        Ok(Self {
+            sources,
+            node,
+            follows,
+            may_skip: given.get_flag("skip"),
+            databases: DatabaseMap::of(all("database"), &words)?,
+        })
     }
 }
 
@@ -138,13 +150,34 @@ impl Sources {
     }
 }
 
-/// Reads `SCHEME://[USER@]HOST[:PORT]`. No error repeats the URL, which may hold a password.
+/// The number at the end of `redis://HOST/N`, and the URL without it.
+fn split_database(url: &str) -> (&str, Option<u64>) {
+    let is_of_redis = url.contains("://") && (url.starts_with("redis") || url.starts_with("valkey"));
+    let split = url.rsplit_once('/').filter(|(rest, _)| is_of_redis && !rest.ends_with('/'));
+    split.and_then(|(rest, number)| Some((rest, Some(number.parse().ok()?)))).unwrap_or((url, None))
+}
+
+fn only_database(sources: &[&str]) -> Result<Option<u64>, String> {
+    let mut numbers = sources.iter().map(|url| split_database(url).1);
+    let first = numbers.next().flatten();
+    if numbers.all(|number| number == first) {
+        Ok(first)
+    } else {
+        Err("the sources name different databases; import each by itself".into())
+    }
+}
+
+/// Reads `SCHEME://[USER@]HOST[:PORT][/N]` or `unix://PATH`. No error repeats the URL, which may hold a password.
 fn server(url: &str, mut access: Access) -> Result<Endpoint, String> {
-    let (port, rest) = match url.split_once("://") {
+    let (port, rest) = match split_database(url).0.split_once("://") {
+        Some(("unix", path)) if path.starts_with('/') => return Ok(Endpoint { address: path.into(), access }),
         Some(("redis" | "rediss" | "valkey" | "valkeys", rest)) => (6379, rest),
         Some(("memcached", rest)) => (11211, rest),
         _ => {
-            return Err("a source has an unknown scheme; use redis://, rediss://, valkey://, valkeys:// or memcached://".into());
+            return Err(
+                "a source has an unknown scheme; use redis://, rediss://, valkey://, valkeys://, memcached:// or unix:///PATH"
+                    .into(),
+            );
         }
     };
     let (user, host) = rest.rsplit_once('@').map_or((None, rest), |(user, host)| (Some(user), host));
@@ -153,14 +186,14 @@ fn server(url: &str, mut access: Access) -> Result<Endpoint, String> {
     }
     let host = host.trim_end_matches('/');
     if host.is_empty() || host.contains(['/', '?']) {
-        return Err("a source's URL has a host and a port, and nothing behind them; all its databases are imported".into());
+        return Err("a source's URL is not understood; write it as redis://HOST:PORT, with /N for one database".into());
     }
     access.user = user.map(String::from).or(access.user);
     Ok(Endpoint { address: with_port(host, port), access })
 }
 
 impl DatabaseMap {
-    fn of<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, String> {
+    fn of<'a>(words: impl Iterator<Item = &'a str>, sources: &[&str]) -> Result<Self, String> {
         let mut map = BTreeMap::new();
         for word in words.flat_map(|word| word.split(',')) {
             let pair = word.split_once('=').and_then(|(source, target)| source.parse().ok().zip(target.parse().ok()));
@@ -174,11 +207,15 @@ impl DatabaseMap {
                 return Err(format!("--database names the source's database {source} twice; keep one"));
             }
         }
-        Ok(Self(map))
+        Ok(Self { targets: map, only: only_database(sources)? })
+    }
+
+    pub fn includes(&self, source: u64) -> bool {
+        self.only.is_none_or(|only| only == source)
     }
 
     pub fn target_of(&self, source: u64) -> u64 {
-        self.0.get(&source).copied().unwrap_or(source)
+        self.targets.get(&source).copied().unwrap_or(source)
     }
 }
 
@@ -265,14 +302,18 @@ fn password(path: &Path) -> Result<Vec<u8>, String> {
 
 fn node(given: &ArgMatches) -> Result<Endpoint, String> {
     let address = text(given, "node").ok_or("the node is missing; give --node HOST:PORT")?;
-    if address.contains(['/', '@']) {
-        return Err("--node takes HOST:PORT, not a URL; give TLS and the password by their options".into());
-    }
-    Ok(Endpoint { address: with_port(address, 11211), access: NODE.access(given, false)? })
+    let address = match address.strip_prefix("unix://").unwrap_or(address) {
+        url if url.contains("://") || (url.contains('@') && !url.contains('/')) => {
+            return Err("--node takes HOST:PORT or a unix socket, not a URL; give TLS and the password by their options".into());
+        }
+        path if path.contains('/') => path.into(),
+        host => with_port(host, 11211),
+    };
+    Ok(Endpoint { address, access: NODE.access(given, false)? })
 }
 
 fn node_option() -> Arg {
-    option("node", "HOST:PORT", "The node, or any node of the ring.".into())
+    option("node", "HOST:PORT", "The node, or any node of the ring. The path of its unix socket works too.".into())
 }
 
 fn option(name: &str, value: &'static str, help: String) -> Arg {

@@ -10,14 +10,14 @@
 //!
 //! Lives here: the framing, and the class of a command. Not here: its effect on a node (`target::replay`).
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 use super::connection::write_header;
 use super::rdb::Output;
 use super::spool::{self, Section, Spool};
 use super::{Stop, quoted};
 use crate::call::{Spec, flag, parse_integer};
-use crate::limits::RESP_ARGUMENTS_MAX;
+use crate::limits::{RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX};
 use crate::types;
 
 pub(super) struct Reader<R> {
@@ -249,6 +249,7 @@ impl Command {
             "script" => Some(Effect::None),
             // The log has it when the cached estimate of a HyperLogLog has changed.
             "pfcount" => find("pfcount").map(Effect::Write),
+            "restore-asking" => find("restore").map(Effect::Write),
             "xadd" if self.is_repeated_entry() => Some(Effect::None),
             "xgroup" => find(&format!("xgroup|{}", self.word(1).to_ascii_lowercase().escape_ascii())).map(Effect::Write),
             name => find(name)
@@ -281,6 +282,22 @@ impl Command {
         name.copy_from_slice(self.word(0));
         name.make_ascii_lowercase();
         str::from_utf8(name).unwrap_or_default()
+    }
+
+    /// Gives the database and the name of each key that it names, and that a node can hold.
+    pub fn each_name(&self, selected: u64, mut found: impl FnMut(u64, &[u8]) -> Result<(), Stop>) -> Result<(), Stop> {
+        let mut keys = Vec::new();
+        match self.effect() {
+            Effect::Write(spec) => self.each_key(spec, |index| keys.push((selected, index))),
+            Effect::Cross { key_at, database, .. } => keys.extend([(selected, 1), (database, key_at)]),
+            _ => {}
+        }
+        for (database, index) in keys.into_iter().filter(|(_, index)| self.length(*index) <= RESP_KEY_BYTES_MAX as u64) {
+            let mut name = Vec::new();
+            self.open(index).read_to_end(&mut name).map_err(spool::failure)?;
+            found(database, &name)?;
+        }
+        Ok(())
     }
 
     /// Gives the places of the keys of an `Effect::Write`.

@@ -7,11 +7,13 @@
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use socket2::Socket;
 
 use crate::call::parse_integer;
 use crate::resp::Element;
@@ -20,7 +22,7 @@ use crate::resp::errors::{self, ErrorCode};
 /// A server, and the means to get in.
 #[derive(Clone)]
 pub(super) struct Endpoint {
-    /// `HOST:PORT`.
+    /// `HOST:PORT`, or the path of a unix socket, which has a `/`.
     pub address: String,
     pub access: Access,
 }
@@ -346,12 +348,12 @@ fn printable(text: &[u8]) -> String {
 }
 
 enum Stream {
-    Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
+    Plain(Socket),
+    Tls(Box<StreamOwned<ClientConnection, Socket>>),
 }
 
 impl Stream {
-    fn socket(&self) -> &TcpStream {
+    fn socket(&self) -> &Socket {
         match self {
             Self::Plain(socket) => socket,
             Self::Tls(stream) => &stream.sock,
@@ -374,19 +376,24 @@ impl Read for Stream {
     }
 }
 
-fn connect(address: &str) -> io::Result<TcpStream> {
+fn connect(address: &str) -> io::Result<Socket> {
+    let socket = if address.contains('/') { UnixStream::connect(address)?.into() } else { connect_tcp(address)? };
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
+    Ok(socket)
+}
+
+fn connect_tcp(address: &str) -> io::Result<Socket> {
     let mut connected = Err(ErrorKind::AddrNotAvailable.into());
     for place in address.to_socket_addrs()? {
         connected = connected.or_else(|_| TcpStream::connect_timeout(&place, CONNECT_TIMEOUT));
     }
     let socket = connected?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
-    socket.set_write_timeout(Some(TIMEOUT))?;
-    Ok(socket)
+    Ok(socket.into())
 }
 
-fn shake_hands(mut socket: TcpStream, config: &Arc<ClientConfig>, address: &str) -> io::Result<Stream> {
+fn shake_hands(mut socket: Socket, config: &Arc<ClientConfig>, address: &str) -> io::Result<Stream> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
     let mut session = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;

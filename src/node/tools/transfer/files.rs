@@ -1,7 +1,7 @@
 //! Files as the source of an import: snapshots, append-only files and folders, and pipes.
 //!
 //! ```text
-//!   a regular file    survey: damage, data that cannot be carried  -->  a log into a used database: DEL its keys  -->  write
+//!   a regular file    survey: damage, data that cannot be carried, `overlap`  -->  a log into a used database: DEL its keys  -->  write
 //!   a pipe            write
 //! ```
 //!
@@ -18,12 +18,13 @@ use std::path::{Path, PathBuf};
 use super::arguments::Import;
 use super::commands::{self, Command, Effect};
 use super::counts::Counts;
+use super::overlap::Overlap;
 use super::progress::{Progress, Total};
 use super::rdb::{self, Key, Sink, Value};
 use super::survey::Survey;
 use super::target::{Hold, Purpose, Replay, Target};
 use super::{Stop, say};
-use crate::limits::RESP_KEY_BYTES_MAX;
+use crate::node::options::split_as_redis;
 use crate::runtime::os::text_file::{Kinds, TextFile};
 
 pub(super) fn run(import: &Import, paths: &[PathBuf]) -> Result<(), String> {
@@ -47,17 +48,19 @@ pub(super) fn run(import: &Import, paths: &[PathBuf]) -> Result<(), String> {
 }
 
 fn write(import: &Import, sources: &[Source], target: &mut Target, progress: &Progress) -> Result<(), String> {
-    let mut surveys = Vec::new();
+    let (mut surveys, mut overlap) = (Vec::new(), (sources.len() > 1).then(|| Overlap::new(&import.databases)).transpose()?);
     for source in sources {
         let mut survey = source.size().map(|_| Survey::new(import));
         if let Some(survey) = &mut survey {
-            source.read("checking", survey, progress)?;
+            overlap.iter_mut().for_each(|overlap| overlap.begin(&source.name));
+            source.read("checking", &mut Checker { survey, overlap: overlap.as_mut() }, progress)?;
             if !import.may_skip {
                 survey.check_node(&target.members.facts)?;
             }
         }
         surveys.push(survey);
     }
+    overlap.map(|overlap| overlap.check(&mut target.pipeline.counts)).transpose()?;
     for (source, survey) in sources.iter().zip(surveys) {
         if let Some(survey) = &survey {
             prepare(source, survey, target, progress)?;
@@ -213,7 +216,7 @@ fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     let text = text.map_err(|why| format!("{name} {why}"))?;
     let (mut base, mut increments) = (None, Vec::new());
     for (index, line) in String::from_utf8_lossy(&text).lines().enumerate() {
-        let words = shlex::split(line);
+        let words = if line.starts_with('#') { Some(Vec::new()) } else { split_as_redis(line).ok() };
         let value = |name: &str| words.as_ref()?.chunks(2).find(|pair| pair[0] == name)?.get(1).map(String::as_str);
         match (value("file").filter(|file| !file.contains('/')).map(|file| manifest.with_file_name(file)), value("type")) {
             _ if words.as_ref().is_some_and(Vec::is_empty) => {}
@@ -230,6 +233,33 @@ fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
 impl Pass for Survey {
     fn command(&mut self, command: &Command, replay: &mut Replay) -> Result<(), Stop> {
         Survey::command(self, command, &mut replay.database)
+    }
+}
+
+/// The first pass of an import.
+struct Checker<'a> {
+    survey: &'a mut Survey,
+    /// `None` for a single source.
+    overlap: Option<&'a mut Overlap>,
+}
+
+impl Sink for Checker<'_> {
+    fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
+        self.overlap.iter_mut().try_for_each(|overlap| overlap.add_key(key))?;
+        self.survey.key(key, value)
+    }
+
+    fn counts(&mut self) -> &mut Counts {
+        self.survey.counts()
+    }
+}
+
+impl Pass for Checker<'_> {
+    fn command(&mut self, command: &Command, replay: &mut Replay) -> Result<(), Stop> {
+        if let Some(overlap) = &mut self.overlap {
+            command.each_name(replay.database, |database, name| overlap.add_named(database, name))?;
+        }
+        Pass::command(self.survey, command, replay)
     }
 }
 
@@ -272,18 +302,6 @@ struct Eraser<'a> {
     counts: Counts,
 }
 
-impl Eraser<'_> {
-    fn delete(&mut self, database: u64, command: &Command, index: usize) -> Result<(), Stop> {
-        let Some(database) = self.target.database(database)? else { return Ok(()) };
-        if command.length(index) > RESP_KEY_BYTES_MAX as u64 {
-            return Ok(());
-        }
-        let mut key = Vec::new();
-        command.open(index).read_to_end(&mut key).map_err(super::spool::failure)?;
-        self.target.pipeline.send(Purpose::Own, database, &key, &[b"DEL", &key])
-    }
-}
-
 impl Sink for Eraser<'_> {
     fn key(&mut self, _: &Key<'_>, _: &mut Value<'_, '_>) -> Result<(), Stop> {
         Ok(())
@@ -296,17 +314,13 @@ impl Sink for Eraser<'_> {
 
 impl Pass for Eraser<'_> {
     fn command(&mut self, command: &Command, replay: &mut Replay) -> Result<(), Stop> {
-        let mut keys = Vec::new();
-        match command.effect() {
-            Effect::Select(database) => replay.database = database,
-            Effect::Cross { key_at, database, .. } => {
-                self.delete(database, command, key_at)?;
-                keys.push(1);
-            }
-            Effect::Write(spec) => command.each_key(spec, |index| keys.push(index)),
-            _ => {}
+        if let Effect::Select(database) = command.effect() {
+            replay.database = database;
         }
-        keys.into_iter().try_for_each(|index| self.delete(replay.database, command, index))
+        command.each_name(replay.database, |database, name| match self.target.database(database)? {
+            Some(database) => self.target.pipeline.send(Purpose::Own, database, name, &[b"DEL", name]),
+            None => Ok(()),
+        })
     }
 }
 

@@ -1,11 +1,17 @@
 //! The guard against evictions: a full node evicts and still answers OK, so only its counters tell that data was lost.
 //!
-//! Lives here: comparing the members' counters with those at the start. Not here: collecting them (`redis::server::transfer`).
+//! Lives here: comparing the members' counters with those at the start, and the save at the end. Not here: collecting them (`redis::server::transfer`).
 
-use super::Stop;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use super::connection::{Connection, Reply};
+use super::progress::{Progress, Total};
+use super::{Stop, requests};
 use crate::node::control::units::counted;
+use crate::node::disk::SaveState;
 use crate::node::redis::server::transfer::{Facts, HEAD};
+use crate::runtime::os::clock::unix_ms;
 
 /// The node's limits, and the ring's members at the start of a transfer.
 #[derive(Clone)]
@@ -78,7 +84,39 @@ impl Members {
         }
         Ok(())
     }
+
+    /// Returns when each member that has a log or snapshots has all keys on its disk, or with a warning if it cannot be asked.
+    pub fn save(&self, node: &mut Connection, progress: &Progress) -> Result<Option<String>, Stop> {
+        let (number, has_disk) = (getrandom::u64().unwrap_or_else(|_| unix_ms()).to_string(), self.facts.has_disk);
+        let warning =
+            |why: String| has_disk.then(|| format!("the keys may not be on disk yet, because {why}; run SAVE on each node"));
+        progress.begin("saving", Total::None);
+        loop {
+            requests::check_stop()?;
+            let reply = node.ask(&[b"BGSAVE", b"TRANSFER", number.as_bytes()]).map_err(Stop::Target)?;
+            let Some(states) = reply.text().and_then(|text| serde_json::from_slice::<BTreeMap<String, SaveState>>(text).ok())
+            else {
+                return Ok(warning("the node refuses BGSAVE".into()));
+            };
+            let failure = states
+                .iter()
+                .find_map(|(id, state)| if let SaveState::Failed(why) = state { Some((name(id), why)) } else { None });
+            if let Some((member, why)) = failure {
+                let why = why.split(';').next().unwrap_or_default();
+                return Err(Stop::Refused(format!(
+                    "{member} has not saved the keys ({why}); keep the source until SAVE succeeds there"
+                )));
+            }
+            if !states.values().any(|state| *state == SaveState::Running) {
+                let older = states.iter().find(|(_, state)| **state == SaveState::Unknown);
+                return Ok(older.and_then(|(id, _)| warning(format!("{} is older than 0.10.26", name(id)))));
+            }
+            std::thread::sleep(SAVE_PERIOD);
+        }
+    }
 }
+
+const SAVE_PERIOD: Duration = Duration::from_millis(50);
 
 fn name(id: &str) -> String {
     if id.is_empty() { "the node".into() } else { format!("node {id}") }

@@ -30,6 +30,8 @@ pub(super) struct Survey {
     longest_string: Longest,
     largest_collection: Longest,
     commands_bytes: u64,
+    /// The memory of streams, groups and consumers, beside their entries.
+    structure_bytes: u64,
     /// A command reaches keys that it does not name.
     pub has_flushes: bool,
 }
@@ -53,6 +55,7 @@ struct Longest {
 struct Sizes {
     elements_count: u64,
     bytes: u64,
+    structure_bytes: u64,
     longest_bytes: u64,
     is_too_long: bool,
 }
@@ -70,6 +73,7 @@ impl Survey {
             longest_string: Longest::default(),
             largest_collection: Longest::default(),
             commands_bytes: 0,
+            structure_bytes: 0,
             has_flushes: false,
         }
     }
@@ -91,7 +95,8 @@ impl Survey {
         self.has_flushes |= !matches!(effect, Effect::Write(_) | Effect::Cross { .. });
         let lengths = (1..command.count()).map(|index| command.length(index));
         // RESTORE goes in pieces.
-        let longest_bytes = lengths.clone().max().filter(|_| !command.is("restore")).unwrap_or(0);
+        let longest_bytes =
+            lengths.clone().max().filter(|_| !command.is("restore") && !command.is("restore-asking")).unwrap_or(0);
         let mut is_key_too_long = false;
         if let Effect::Write(spec) = effect {
             command.each_key(spec, |index| is_key_too_long |= command.length(index) > RESP_KEY_BYTES_MAX as u64);
@@ -189,8 +194,10 @@ impl Survey {
             };
             row.bytes + row.keys_count * ITEM_HEAD_BYTES + row.elements_count * element_bytes
         };
-        let data_bytes =
-            self.rows.iter().map(of_row).sum::<u64>() + self.commands_bytes + self.counts.replayed * ITEM_HEAD_BYTES;
+        let data_bytes = self.rows.iter().map(of_row).sum::<u64>()
+            + self.commands_bytes
+            + self.structure_bytes
+            + self.counts.replayed * ITEM_HEAD_BYTES;
         // One collection may take an eighth of the memory, and one string half of it.
         let memory_bytes = (data_bytes + data_bytes / 2).max(10 * self.largest_collection.bytes).max(self.item_mb() << 22);
         let mut options = format!("--memory_size {}m", (memory_bytes >> 20) + 64);
@@ -205,6 +212,10 @@ impl Survey {
 }
 
 impl Sink for Survey {
+    fn wants(&self, database: u64) -> bool {
+        self.map.includes(database)
+    }
+
     fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
         let (mut sizes, kind) = (Sizes::default(), value.kind());
         value.walk(&mut |part| sizes.add(part))?;
@@ -223,6 +234,7 @@ impl Sink for Survey {
         row.keys_count += 1;
         row.expiring_count += u64::from(key.deadline_ms.is_some());
         row.elements_count += sizes.elements_count;
+        self.structure_bytes += sizes.structure_bytes;
         row.bytes += key.name.len() as u64 + sizes.bytes;
         self.longest_key.note(key.name.len() as u64, key.database, key.name);
         self.longest_string.note(sizes.longest_bytes, key.database, key.name);
@@ -271,6 +283,10 @@ impl Sizes {
                 self.bytes += 64;
                 return Ok(());
             }
+            Part::Stream(stream::Part::Head { .. } | stream::Part::Group { .. } | stream::Part::Consumer(_)) => {
+                self.structure_bytes += STREAM_PART_BYTES;
+                return Ok(());
+            }
             Part::TooLong => {
                 self.is_too_long = true;
                 return Ok(());
@@ -303,3 +319,5 @@ fn size(bytes: u64) -> String {
 
 /// An upper bound for an item's header and its slot in the index.
 const ITEM_HEAD_BYTES: u64 = 64;
+/// An empty stream, group or consumer.
+const STREAM_PART_BYTES: u64 = 800;

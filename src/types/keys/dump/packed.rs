@@ -7,6 +7,7 @@
 //!
 //!   listpack  bytes 4 | count 2 | (form, text or number | length of both, backwards) .. | ff
 //!   ziplist   bytes 4 | last 4 | count 2 | (length before 1 or 5 | form, text or number) .. | ff
+//!   zipmap    count 1 | (length 1 or 5 | name | length 1 or 5 | free 1 | value | free bytes) .. | ff
 //!   intset    width 4 | count 4 | numbers
 //! ```
 //!
@@ -190,14 +191,9 @@ impl<'a> Listpack<'a> {
             _ => return None,
         };
         let length = start - input.rest.len();
-        // 7 bits in each byte.
-        input.take(match length {
-            0..=127 => 1,
-            128..=16_382 => 2,
-            16_383..=2_097_150 => 3,
-            2_097_151..=268_435_454 => 4,
-            _ => 5,
-        })?;
+        // 7 bits in each byte. Older servers put a 0 in front of 16,383 and the other lengths that just fill their bytes.
+        let is_padded = input.rest.first() == Some(&0);
+        input.take((length.ilog2() / 7) as usize + 1 + usize::from(is_padded))?;
         Some(text)
     }
 }
@@ -208,6 +204,25 @@ fn give(text: Result<&[u8], i64>, found: Visit<'_>) -> Option<()> {
         Err(number) => found(itoa::Buffer::new().format(number).as_bytes()),
     };
     is_wanted.then_some(())
+}
+
+/// Gives the names and values of a zipmap, the small hash of Redis before 2.6.
+#[cfg(feature = "program")]
+pub(crate) fn zipmap(bytes: &[u8], found: Visit<'_>) -> Option<()> {
+    let mut input = Reader { rest: bytes.get(1..)?, ..Reader::default() };
+    let length = |input: &mut Reader<'_>| match input.byte()? {
+        254 => Some(u32::from_le_bytes(input.array()?) as usize),
+        255 => None,
+        short => Some(usize::from(short)),
+    };
+    while input.rest != [0xff] {
+        let name_bytes = length(&mut input)?;
+        give(Ok(input.take(name_bytes)?), found)?;
+        let (value_bytes, free_bytes) = (length(&mut input)?, input.byte()?);
+        give(Ok(input.take(value_bytes)?), found)?;
+        input.take(free_bytes.into())?;
+    }
+    Some(())
 }
 
 /// Gives the texts of a ziplist.

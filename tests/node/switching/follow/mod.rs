@@ -4,6 +4,7 @@
 
 mod failures;
 mod follower;
+mod harm;
 mod load;
 mod proxy;
 mod sources;

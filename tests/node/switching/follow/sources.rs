@@ -48,18 +48,16 @@ fn a_node_is_a_source_but_cannot_be_followed() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn a_replica_is_switched_once_the_writers_have_stopped() {
+fn a_replica_is_followed_in_the_database_of_its_master() {
     let Some(master) = filled(Release::Redis7, &[]) else { return };
     let replica = RedisServer::start(Release::Redis7, &["--replicaof", "127.0.0.1", &master.port.to_string()]).unwrap();
     until(|| replica.connect().ask("INFO replication").contains("master_link_status:up"));
     let (node, mut writer) = (node("1"), master.connect());
     // No SELECT follows the snapshot, so only a note in it names the database of the next write.
     writer.ask("SELECT 3; INCR count; WAIT 1 20000");
-    let mut tool = Tool::follow(&url(&replica.address()), &node);
+    let tool = Tool::follow(&url(&replica.address()), &node);
     writer.ask("INCR count; WAIT 1 20000");
-    tool.ask_for_switch();
-    tool.await_text("Stop the writers");
-    tool.end().expect_equal();
+    tool.switch().expect_equal();
     assert_same(&master, &node);
 }
 

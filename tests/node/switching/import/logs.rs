@@ -152,3 +152,28 @@ fn commands_that_a_node_lacks_or_refuses_are_named() {
     nodes.import(&file(&folder, "b.aof", &log("SETEX c 5000 v; LPUSH c 1")), "").fails_with("key \"c\" in database 0");
     assert!(nodes.connect().ask("TTL c").parse::<u64>().unwrap() <= 5000, "a failed import has left a deadline held back");
 }
+
+/// Symptom: exit 0 with 4,677 of 5,000 keys. Cause: the log of a slot's former owner deleted the keys of the new one.
+#[test]
+fn a_log_cannot_change_the_keys_of_an_earlier_source() {
+    let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));
+    let first = file(&folder, "first.rdb", &snapshot(&[b"\0\x05moved\x011"]));
+    let import = |name: &str, bytes: &[u8]| nodes.import(&file(&folder, name, bytes), &first.display().to_string());
+    import("former.aof", &log("SET other 1; SET moved 1; DEL moved")).fails_with("would change key \"moved\" in database 0");
+    assert_eq!(nodes.connect().ask("DBSIZE"), "0");
+    import("apart.aof", &log("SELECT 1; INCR moved")).succeeds_with("1 stored");
+    import("second.rdb", &snapshot(&[b"\0\x05moved\x012"])).succeeds_with("warning: several sources have the same keys");
+    assert_eq!(nodes.connect().ask("GET moved; SELECT 1; GET moved"), "2; OK; 1");
+}
+
+#[test]
+fn a_manifest_is_unquoted_as_by_redis_and_a_migrated_key_is_restored() {
+    let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));
+    write(&mut nodes.connect(), "SET model v");
+    let dump = nodes.connect().value(&[b"DUMP", b"model"]);
+    let head = format!("*4\r\n$14\r\nRESTORE-ASKING\r\n$1\r\nk\r\n$1\r\n0\r\n${}\r\n", dump.bytes().len());
+    file(&folder, "\u{e9}.aof", &[head.as_bytes(), dump.bytes(), b"\r\n"].concat());
+    file(&folder, "a.manifest", b"# note\nfile \"\\xc3\\xa9.aof\" seq 1 type i\n");
+    nodes.import(folder.path(), "").succeeds_with("1 replayed");
+    assert_eq!(nodes.connect().ask("GET k"), "v");
+}

@@ -91,7 +91,8 @@ fn run(command: &mut Command, input: &[u8]) -> Outcome {
 
 fn outcome(mut child: Process) -> Outcome {
     let output = child.output();
-    let is_progress = |line: &&str| ["checking", "importing", "deleting", "setting"].iter().any(|verb| line.starts_with(verb));
+    let is_progress =
+        |line: &&str| ["checking", "importing", "deleting", "setting", "saving"].iter().any(|verb| line.starts_with(verb));
     let error =
         String::from_utf8(output.stderr).unwrap().lines().filter(|line| !is_progress(line)).collect::<Vec<_>>().join("\n");
     Outcome { code: output.status.code(), report: String::from_utf8(output.stdout).unwrap(), error }

@@ -169,3 +169,36 @@ fn a_node_with_the_options_of_the_check_takes_the_data() {
         .import(&path, "")
         .succeeds_with("3 stored");
 }
+
+#[test]
+fn a_zipmap_is_a_hash() {
+    let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));
+    // The first value has two free bytes behind it, and the second a length of five bytes.
+    let map = [&b"\x02\x01a\x01\x021??\x01b\xfe\x2c\x01\0\0\0"[..], &[b'x'; 300], b"\xff"].concat();
+    let whole = snapshot(&[b"\x09\x01h", &(0x4000 | map.len() as u16).to_be_bytes(), &map]);
+    nodes.import(&file(&folder, "old.rdb", &whole), "").succeeds_with("1 stored");
+    assert_eq!(nodes.connect().ask("HGET h a; HSTRLEN h b; HLEN h"), "1; 300; 2");
+}
+
+/// Symptom: a crash after an import left no key. Cure: each member saves before the tool ends.
+#[test]
+#[ignore = "slow"]
+fn an_import_is_on_the_disk_of_every_member_when_it_ends() {
+    let (folders, files) = ([(); 2].map(|()| Folder::new()), Folder::new());
+    let start = |folder: &Folder, more: &[&str]| {
+        let options = ["--cores", "1", "--durability", "snapshot", "--data_dir", folder.path().to_str().unwrap()];
+        Node::start(&[&options[..], more].concat())
+    };
+    let first = start(&folders[0], &[]);
+    let second = start(&folders[1], &["--join", &first.address().to_string()]);
+    let nodes = Nodes(vec![first, second]);
+    let settled =
+        Command::new(program()).args(["ring", "wait", "settled", "60", "--node", &nodes.0[1].address().to_string()]).output();
+    assert!(settled.unwrap().status.success());
+    let commands: Vec<String> = (0..100).map(|index| format!("SET k{index} v")).collect();
+    nodes.import(&file(&files, "log.aof", &log(&commands.join("; "))), "").succeeds_with("100 replayed");
+    for node in &nodes.0 {
+        let info = Redis::connect(&node.address().to_string()).ask("INFO persistence");
+        assert!(info.contains("rdb_changes_since_last_save:0") && !info.contains("rdb_saves:0"), "{info}");
+    }
+}

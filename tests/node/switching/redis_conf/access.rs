@@ -120,3 +120,21 @@ fn tls_port_alone_serves_nobody_without_tls() {
     assert!(!plain.read_to_end().starts_with(b"+PONG"));
     assert!(ring_status(site.port).contains("--cluster_secret_file"));
 }
+
+#[test]
+fn a_command_that_is_renamed_to_nothing_is_forbidden_for_every_user() {
+    let site = Site::new();
+    site.write("redis.conf", "save \"\"\nrename-command FLUSHALL \"\"\nrename-command config ''\nrename-command NOSUCH \"\"\n");
+    let _server = site.start("--config redis.conf");
+    let mut client = site.connect();
+    assert_eq!(
+        client.ask("SET k v; ACL SETUSER default +@all; ACL SETUSER ann on nopass (~* +@all); AUTH ann x"),
+        "OK; OK; OK; OK"
+    );
+    for client in [&mut client, &mut site.connect()] {
+        for command in ["FLUSHALL", "CONFIG GET save", "EVAL redis.call('flushall') 0"] {
+            assert!(client.ask(command).contains("no permissions"), "{command}");
+        }
+        assert_eq!(client.ask("GET k"), "v");
+    }
+}

@@ -1,9 +1,11 @@
 //! Redis' persistence, and the files that Redis has left.
 
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use support::node::Node;
 use support::ports::free_port;
+use support::redis_server::{RedisServer, Release};
 
 use super::Site;
 
@@ -73,4 +75,32 @@ fn two_nodes_in_one_directory_keep_their_own_items() {
     drop(servers);
     let _servers: Vec<_> = lines.iter().rev().map(|line| first.start(line)).collect();
     assert_eq!([connect(first.port).ask("GET k"), connect(port).ask("GET k")], ["first", "second"]);
+}
+
+/// Symptom: a node with the same redis.conf took the unix socket and the pidfile from the running Redis.
+#[test]
+#[ignore = "needs redis-server"]
+fn a_running_redis_keeps_its_socket_and_its_pidfile() {
+    let site = Site::new();
+    let [socket, pidfile] = ["s", "pid"].map(|name| site.path(name).display().to_string());
+    let Some(redis) = RedisServer::start(Release::Valkey9, &["--unixsocket", &socket, "--pidfile", &pidfile]) else { return };
+    let refusal = site.refusal(&format!("--save '' --unixsocket {socket} --pidfile {pidfile}"));
+    assert!(refusal.contains("another server listens there; choose another --unix_socket"), "{refusal}");
+    let mut server = site.start(&format!("--save '' --pidfile {pidfile}"));
+    server.signal(libc::SIGTERM);
+    assert_eq!(server.wait(Duration::from_secs(60)), Some(0));
+    assert_eq!(site.read("pid").trim(), redis.pid().to_string());
+    assert!(UnixStream::connect(&socket).is_ok());
+}
+
+#[test]
+fn the_keys_of_a_stop_with_save_are_loaded_on_another_port() {
+    let (mut site, line) = (Site::new(), "--save '' --shutdown-on-sigterm save");
+    let mut server = site.start(line);
+    assert_eq!(site.connect().ask("SET k v"), "OK");
+    server.signal(libc::SIGTERM);
+    assert_eq!(server.wait(Duration::from_secs(60)), Some(0));
+    site.port = free_port();
+    let _server = site.start(line);
+    assert_eq!(site.connect().ask("GET k"), "v");
 }

@@ -133,3 +133,25 @@ fn our_older_payloads_are_read_and_written() {
         assert_eq!(call(&mut node, &["DUMP", "k"]).bytes(), dump, "{line}");
     }
 }
+
+/// Symptom: one value of 16,378 bytes made a sound file "damaged". Cause: newer servers write its length in a byte less.
+#[test]
+#[ignore = "needs redis-server"]
+fn stream_values_at_the_bounds_of_each_length_arrive() {
+    let server = Node::start(&["--cores", "1", "--max_item_size", "4m"]);
+    for release in Release::ALL {
+        let Some(redis) = RedisServer::start(release, &["--sanitize-dump-payload", "yes"]) else { continue };
+        let (mut source, mut node) = (redis.connect(), connect(&server));
+        for length in [63, 125, 4095, 16_378, 2_097_146].into_iter().flat_map(|bound| bound - 1..=bound + 1) {
+            source.call(&["XADD", &length.to_string(), "1-1", "f", &"x".repeat(length), "g", "v"]);
+        }
+        let expected = redis_data::read(&mut source);
+        copy_all(&mut source, &mut node);
+        redis_data::assert_equal(&expected, &redis_data::read(&mut node));
+        // Redis 7.0 gets its form only by `pbcache export --for redis-7.0`.
+        if release != Release::Redis7 {
+            copy_all(&mut node, &mut source);
+            redis_data::assert_equal(&expected, &redis_data::read(&mut source));
+        }
+    }
+}

@@ -31,7 +31,7 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     }
     let form = needs.form().min(newest_form(family));
     output.key(form, key.name, key.deadline_ms)?;
-    let entries = write_entries(main, key.name, output)?;
+    let entries = write_entries(main, key.name, family, output)?;
     main.send(&[b"XINFO", b"STREAM", key.name]);
     let Some(Header::Array(count)) = main.header_if_present()? else { return Ok(Written::Gone) };
     let [last, deleted, added, ledger @ ..] =
@@ -157,7 +157,7 @@ struct Entries {
     last: Id,
 }
 
-fn write_entries(link: &mut Link, key: &[u8], output: &mut Output) -> Result<Entries, String> {
+fn write_entries(link: &mut Link, key: &[u8], family: Option<Family>, output: &mut Output) -> Result<Entries, String> {
     let mut all = Entries { count: list(link, &[b"XRANGE", key, b"-", b"+"])?, first: Id::MIN, last: Id::MIN };
     let (blank, mut nodes_count, mut node, mut node_bytes) = (output.blank()?, 0, Vec::new(), 0);
     for index in 0..all.count {
@@ -170,7 +170,7 @@ fn write_entries(link: &mut Link, key: &[u8], output: &mut Output) -> Result<Ent
         node_bytes += words.iter().map(Vec::len).sum::<usize>();
         node.push(NodeEntry { id: all.last, words });
         if index + 1 == all.count || node.len() == NODE_ENTRIES || node_bytes >= NODE_BYTES {
-            output.put(&write_node(&std::mem::take(&mut node)))?;
+            output.put(&write_node(&std::mem::take(&mut node), family == Some(Family::Redis70)))?;
             (nodes_count, node_bytes) = (nodes_count + 1, 0);
         }
     }

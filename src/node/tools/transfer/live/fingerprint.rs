@@ -1,7 +1,8 @@
 //! Fingerprints of keys, by which the switch compares the source and the node.
 //!
 //! Dumps of equal values differ, so values are read by ordinary commands, in pages. A digest is the sum of the hashes of a value's
-//! parts, which may come in any order. One round trip takes the next page of all keys of a batch.
+//! parts, which may come in any order. One round trip takes the next page of all keys of a batch. Pages grow while a
+//! round trip has few bytes, so that a large collection takes few of them.
 //!
 //! Left out, because a replica of Redis would differ there too: the cached estimate of a HyperLogLog; a stream's counters, its idle
 //! consumers, and the times and counts of its deliveries.
@@ -60,14 +61,27 @@ pub(super) fn read(
     names: &[Vec<u8>],
     horizon_ms: u64,
 ) -> Result<Reading, String> {
-    let mut reader = Reader { connection, commands, horizon_ms, hasher: Hasher(Xxh3::new()), bytes: 0, next: Vec::new() };
+    let mut reader = Reader {
+        connection,
+        commands,
+        horizon_ms,
+        hasher: Hasher(Xxh3::new()),
+        bytes: 0,
+        next: Vec::new(),
+        page_parts: PAGE_PARTS_MIN,
+    };
     let mut fingerprints = vec![Fingerprint::default(); names.len()];
     let mut pages: Vec<_> = (0..names.len()).map(|index| (index, Page::Head)).collect();
     while !pages.is_empty() {
+        let (bytes_before, has_parts) = (reader.bytes, !matches!(pages[0].1, Page::Head));
         pages.iter().try_for_each(|(index, page)| reader.ask(&names[*index], page))?;
         for (index, page) in std::mem::take(&mut pages) {
             reader.read(page, &mut fingerprints[index])?;
             pages.extend(reader.next.drain(..).map(|page| (index, page)));
+        }
+        if has_parts {
+            let fitting = reader.page_parts as u64 * ROUND_BYTES / (reader.bytes - bytes_before).max(1);
+            reader.page_parts = (fitting as usize).clamp(PAGE_PARTS_MIN, PAGE_PARTS_MAX.min(4 * reader.page_parts));
         }
     }
     // A hash ends with its last field.
@@ -105,18 +119,21 @@ struct Reader<'a> {
     bytes: u64,
     /// The pages that follow from the last reply.
     next: Vec<Page>,
+    /// The size of all pages of this round trip.
+    page_parts: usize,
 }
 
 impl Reader<'_> {
     fn ask(&mut self, key: &[u8], page: &Page) -> Result<(), String> {
         let (connection, mut digits) = (&mut *self.connection, [itoa::Buffer::new(); 3]);
         let [count, first, last] = &mut digits;
-        let count = count.format(PAGE_PARTS).as_bytes();
+        let count = count.format(self.page_parts).as_bytes();
         match page {
             Page::Head => connection.send(&[b"TYPE", key]).and_then(|()| ask_deadline(connection, self.commands, key)),
             Page::String => connection.send(&[b"GET", key]),
             Page::List { start } | Page::SortedSet { start } => {
-                let (first, last) = (first.format(*start).as_bytes(), last.format(start + PAGE_PARTS as u64 - 1).as_bytes());
+                let (first, last) =
+                    (first.format(*start).as_bytes(), last.format(start + self.page_parts as u64 - 1).as_bytes());
                 match page {
                     Page::List { .. } => connection.send(&[b"LRANGE", key, first, last]),
                     _ => connection.send(&[b"ZRANGE", key, first, last, b"WITHSCORES"]),
@@ -155,7 +172,7 @@ impl Reader<'_> {
             Page::List { start } => {
                 (start..start + count as u64)
                     .try_for_each(|at| self.hash_reply(&at.to_le_bytes()).map(|hash| key.add(hash)))?;
-                self.next.extend((count == PAGE_PARTS).then_some(Page::List { start: start + count as u64 }));
+                self.next.extend((count == self.page_parts).then_some(Page::List { start: start + count as u64 }));
             }
             Page::SortedSet { start } => self.read_members(start, count / 2, key)?,
             Page::Set { .. } => {
@@ -235,7 +252,7 @@ impl Reader<'_> {
             let score = score.ok_or_else(|| self.unexpected())? + 0.0;
             key.add(self.hash(&[&member.to_le_bytes(), &score.to_le_bytes()]));
         }
-        self.next.extend((count == PAGE_PARTS).then_some(Page::SortedSet { start: start + count as u64 }));
+        self.next.extend((count == self.page_parts).then_some(Page::SortedSet { start: start + count as u64 }));
         Ok(())
     }
 
@@ -273,7 +290,7 @@ impl Reader<'_> {
             self.array()?;
             let id = self.text()?;
             key.add(self.hash_reply(&id)?);
-            self.next.extend((index == PAGE_PARTS).then(|| id_after(&id)).flatten().map(|start| Page::Entries { start }));
+            self.next.extend((index == self.page_parts).then(|| id_after(&id)).flatten().map(|start| Page::Entries { start }));
         }
         Ok(())
     }
@@ -283,7 +300,7 @@ impl Reader<'_> {
             let entry = self.connection.reply()?;
             let [Reply::Text(id), Reply::Text(consumer), ..] = entry.elements() else { return Err(self.unexpected()) };
             key.add(self.hash(&[&group, id, consumer]));
-            let start = (index == PAGE_PARTS).then(|| id_after(id)).flatten();
+            let start = (index == self.page_parts).then(|| id_after(id)).flatten();
             self.next.extend(start.map(|start| Page::Pending { group: group.clone(), start }));
         }
         Ok(())
@@ -367,7 +384,10 @@ fn id_after(id: &[u8]) -> Option<Vec<u8>> {
     Some(format!("{}-{}", next >> 64, next as u64).into())
 }
 
-const PAGE_PARTS: usize = 256;
+const PAGE_PARTS_MIN: usize = 256;
+const PAGE_PARTS_MAX: usize = 32 << 10;
+/// Pages grow until the replies of a round trip have about this size.
+const ROUND_BYTES: u64 = 4 << 20;
 /// The memory for a part, beside its bytes.
 const PART_BYTES: u64 = 64;
 /// The start of 2102.

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use super::link::{RECONNECT_TIME, RETRY_PERIOD};
 use super::source::Source;
 use super::stream::Streams;
-use super::{requests, switch};
+use super::switch;
 use crate::node::control::units::{self, counted};
 use crate::node::tools::transfer::arguments::Import;
 use crate::node::tools::transfer::progress::{Progress, Total};
 use crate::node::tools::transfer::target::{Hold, Target, following};
-use crate::node::tools::transfer::{Stop, say};
+use crate::node::tools::transfer::{Stop, requests, say};
 
 /// The end of an attempt, with its sentence.
 #[derive(Clone)]
@@ -46,7 +46,11 @@ pub(super) fn run(import: &Import, mut source: Source, mut target: Target, progr
         match attempt(import, &mut source, &mut target, restarts_count > 0, progress) {
             Ok(report) => {
                 progress.end();
+                // The writers are paused, so the clients may move while the node saves.
                 say(&(target.pipeline.counts.text() + &report));
+                let saved = target.save(progress);
+                progress.end();
+                saved?.inspect(|warning| say(&format!("warning: {warning}")));
                 return Ok(());
             }
             Err(Failure::NeedsSnapshot(why)) if restarts_count < RESTARTS_MAX => {
@@ -104,7 +108,7 @@ fn attempt(
             shown = Instant::now();
         }
     }
-    switch::run(streams, import.may_skip)
+    switch::run(streams, import)
 }
 
 /// `12 ms`, `3 min`.

@@ -2,6 +2,8 @@
 //!
 //! A server drops a replica that reads too slowly, and forks again. So the thread puts all bytes into a queue on disk as they come,
 //! whatever the node does. It acknowledges only the offset that the node has answered, so that WAIT at the source tells the truth.
+//! It stays a byte behind that, because FAILOVER promotes the first replica that has the master's exact offset. WAIT still ends: the
+//! server sends a GETACK behind the writes.
 //! After a cut it asks for the bytes behind the last one that it has, and the reader of the queue notices nothing.
 //!
 //! Lives here: receiving, acknowledging, reconnecting. Not here: the handshake (`psync`), the meaning of the bytes (`stream`).
@@ -16,10 +18,9 @@ use std::time::{Duration, Instant};
 use super::follow::Failure;
 use super::psync::{self, Answer, MARK_BYTES, Position, SnapshotEnd};
 use super::queue::Queue;
-use super::requests;
 use crate::node::tools::transfer::connection::{Connection, Endpoint, TIMEOUT};
 use crate::node::tools::transfer::progress::Progress;
-use crate::node::tools::transfer::spool;
+use crate::node::tools::transfer::{requests, spool};
 
 /// Reads the snapshot, and then the commands. A read waits for the server. Dropping the link closes the connection.
 pub(super) struct Link(Arc<Shared>);
@@ -76,7 +77,7 @@ impl Link {
     }
 
     pub fn acknowledge(&self, offset: u64) {
-        self.0.answered_offset.store(offset, Relaxed);
+        self.0.answered_offset.store(offset.saturating_sub(1), Relaxed);
     }
 
     /// The reason why no more bytes will come.

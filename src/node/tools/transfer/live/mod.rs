@@ -14,7 +14,6 @@ mod key_list;
 mod link;
 mod psync;
 mod queue;
-mod requests;
 mod scan;
 mod source;
 mod stream;
@@ -29,7 +28,8 @@ use super::progress::{Progress, Total};
 use super::rdb::{self, Key, Sink, Value};
 use super::survey::Survey;
 use super::target::Target;
-use super::{Stop, say};
+use super::{Stop, requests, say};
+use crate::node::control::units::counted;
 
 pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String> {
     if import.follows && endpoints.len() > 1 {
@@ -37,6 +37,10 @@ pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String>
     }
     let mut sources = endpoints.iter().map(Source::discover).collect::<Result<Vec<_>, _>>()?;
     let progress = Progress::start();
+    let others_count = sources.iter_mut().map(|source| source.keys_left_out(&import.databases)).sum::<Result<u64, _>>()?;
+    if others_count > 0 {
+        progress.tell(&format!("The URL names one database, which leaves out {} in the others.", counted(others_count, "key")));
+    }
     let Some(node) = &import.node else {
         let mut survey = Survey::new(import);
         let read = sources.iter_mut().try_for_each(|source| read(source, "checking", &mut survey, &progress));
@@ -94,6 +98,10 @@ struct Watched<'a> {
 }
 
 impl Sink for Watched<'_> {
+    fn wants(&self, database: u64) -> bool {
+        self.sink.wants(database)
+    }
+
     fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
         requests::check_stop()?;
         self.progress.advance(1);

@@ -8,7 +8,7 @@
 //! Lives here: the requests and their answers. Not here: the bytes behind them (`link`, `rdb`).
 
 use crate::node::tools::transfer::connection::{Connection, Endpoint};
-use crate::node::tools::transfer::{Stop, quoted};
+use crate::node::tools::transfer::{Stop, quoted, requests};
 
 /// A place in a server's history of writes.
 #[derive(Clone)]
@@ -99,7 +99,7 @@ pub(super) fn snapshot_end(connection: &mut Connection) -> Result<SnapshotEnd, S
 /// While a server prepares a snapshot, it sends an empty line each second.
 fn next_line(connection: &mut Connection) -> Result<Vec<u8>, String> {
     loop {
-        super::requests::check_stop()?;
+        requests::check_stop()?;
         match connection.line()? {
             [] => {}
             line => return Ok(line.into()),

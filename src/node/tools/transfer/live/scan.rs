@@ -62,6 +62,7 @@ pub(super) fn read(server: &mut Server, sink: &mut dyn Sink) -> Result<(), Stop>
         }
         databases.insert(database);
     }
+    databases.retain(|database| sink.wants(*database));
     let mut size = BatchSize::new();
     for database in databases {
         let mut cursor = Cursor::default();

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::cluster::Layout;
 use crate::key::slots::slot_of;
 use crate::node::tools::transfer::Stop;
+use crate::node::tools::transfer::arguments::DatabaseMap;
 use crate::node::tools::transfer::connection::{Connection, Endpoint, Reply};
 
 pub(super) struct Source {
@@ -16,6 +17,8 @@ pub(super) struct Source {
     pub servers: Vec<Server>,
     /// In a cluster, each slot's index in `servers`.
     owners: Option<Vec<Option<usize>>>,
+    /// During the switch from a replica: the server to which the clients write.
+    master: Option<Server>,
 }
 
 pub(super) struct Server {
@@ -42,7 +45,7 @@ impl Source {
     pub fn discover(endpoint: &Endpoint) -> Result<Self, Stop> {
         let mut first = Server::connect(endpoint.clone())?;
         if first.info("cluster")?.field("cluster_enabled") != Some("1") {
-            return Ok(Self { name: endpoint.address.clone(), servers: vec![first], owners: None });
+            return Ok(Self { name: endpoint.address.clone(), servers: vec![first], owners: None, master: None });
         }
         let layout = first.ask_layout()?;
         let mut servers = Vec::new();
@@ -56,7 +59,7 @@ impl Source {
             server.layout = Some(own);
             servers.push(server);
         }
-        Ok(Self { name: format!("the cluster of {}", endpoint.address), servers, owners: Some(layout.owners()) })
+        Ok(Self { name: format!("the cluster of {}", endpoint.address), servers, owners: Some(layout.owners()), master: None })
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -70,6 +73,62 @@ impl Source {
 
     pub fn keys_count(&mut self) -> Result<u64, Stop> {
         self.servers.iter_mut().map(|server| Ok(server.databases()?.values().sum::<u64>())).sum()
+    }
+
+    pub fn keys_left_out(&mut self, map: &DatabaseMap) -> Result<u64, Stop> {
+        let mut count = 0;
+        for server in self.servers.iter_mut().filter(|_| map.only.is_some()) {
+            count +=
+                server.databases()?.iter().filter(|(database, _)| !map.includes(**database)).map(|(_, keys)| keys).sum::<u64>();
+        }
+        Ok(count)
+    }
+
+    /// For each of `servers`, the one that takes the writes, as far as it is known. Their offsets count the same stream.
+    pub fn masters(&mut self) -> &mut [Server] {
+        self.master.as_mut().map_or(&mut self.servers, std::slice::from_mut)
+    }
+
+    /// Connects to the master of a replica. Returns the reason if that cannot be done.
+    pub fn find_master(&mut self) -> Result<Option<String>, Stop> {
+        self.master = None;
+        if self.is_cluster() {
+            return Ok(None);
+        }
+        for _ in 0..CHAIN_MAX {
+            let replica = &mut self.masters()[0];
+            let (info, Endpoint { address, access }) = (replica.info("replication")?, replica.endpoint.clone());
+            let Some((host, port)) = info.field("master_host").zip(info.field("master_port")) else { return Ok(None) };
+            if info.field("master_link_status") != Some("up") {
+                return Err(Stop::Refused(format!("{address} has lost its master, and may lack writes; follow the master")));
+            }
+            let place = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+            // From this machine, the same address may lead to another server, which must not be paused.
+            let has_history = |master: &mut Server| {
+                master.info("replication").is_ok_and(|own| own.field("master_replid") == info.field("master_replid"))
+            };
+            let mut master = Server::connect(Endpoint { address: place.clone(), access }).ok();
+            match master.take_if(has_history) {
+                Some(master) => self.master = Some(master),
+                None => return Ok(Some(format!("{address} is a replica, and its master cannot be reached at {place}"))),
+            }
+        }
+        Ok(Some(format!("{} is behind more than {CHAIN_MAX} other replicas", self.name)))
+    }
+
+    /// Whether a Sentinel watches a master. A user may lack the right to one of the two questions.
+    pub fn has_sentinels(&mut self) -> Result<bool, Stop> {
+        for server in self.masters() {
+            let subscribed = server.ask(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"])?;
+            let is_watched = match subscribed.elements() {
+                [_, count] => count.integer() > Some(0),
+                _ => server.text(&[b"CLIENT", b"LIST", b"TYPE", b"pubsub"]).is_ok_and(|list| list.contains(" name=sentinel-")),
+            };
+            if is_watched {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Fails with `Stop::Refused` if keys may have changed their master since the start.
@@ -189,3 +248,6 @@ impl Info {
 pub(super) fn refusal(address: &str, command: &str, why: &str) -> String {
     format!("{address} answers {command} with \"{why}\"; check the server, and the rights of the user")
 }
+
+/// Most servers from a replica to its master.
+const CHAIN_MAX: usize = 8;

@@ -5,19 +5,19 @@
 use std::io::{BufReader, Read};
 use std::time::{Duration, Instant};
 
+use super::Watched;
 use super::follow::Failure;
 use super::key_list::KeyList;
 use super::link::{Link, RETRY_PERIOD};
 use super::psync::{self, Answer, MARK_BYTES};
 use super::scan::BATCH_KEYS_MAX;
 use super::source::Source;
-use super::{Watched, requests};
 use crate::limits::RESP_KEY_BYTES_MAX;
 use crate::node::tools::transfer::commands::{Command, Effect, Reader};
 use crate::node::tools::transfer::cursor::Cursor;
 use crate::node::tools::transfer::progress::{Progress, Total};
 use crate::node::tools::transfer::target::{Purpose, Replay, Target, following};
-use crate::node::tools::transfer::{Stop, rdb, spool};
+use crate::node::tools::transfer::{Stop, rdb, requests};
 
 pub(super) struct Streams<'a> {
     pub source: &'a mut Source,
@@ -111,7 +111,7 @@ impl<'a> Streams<'a> {
 
     /// Returns when the node has answered all writes that the source had executed at the call.
     pub fn catch_up(&mut self) -> Result<(), Failure> {
-        let offsets = self.source.servers.iter_mut().map(|server| server.offset()).collect::<Result<Vec<_>, _>>()?;
+        let offsets = self.source.masters().iter_mut().map(|server| server.offset()).collect::<Result<Vec<_>, _>>()?;
         while self.streams.iter().zip(&offsets).any(|(stream, offset)| stream.reader.offset() < *offset) {
             self.follow()?;
         }
@@ -156,7 +156,7 @@ impl<'a> Streams<'a> {
             if let Some(written) = &mut self.written {
                 note(command, stream.replay.database, written)?;
                 let is_expiry = ["del", "unlink", "hdel"].iter().any(|name| command.is(name));
-                if !is_expiry && !matches!(command.effect(), Effect::None | Effect::Select(_)) {
+                if !is_expiry && stream.replay.is_wanted(command.effect(), self.target) {
                     self.last_write = Instant::now();
                 }
             }
@@ -219,21 +219,13 @@ impl Stream {
 
 /// Lists the keys that a command may change.
 fn note(command: &Command, database: u64, written: &mut KeyList) -> Result<(), Stop> {
-    let mut keys = Vec::new();
     match command.effect() {
-        Effect::Write(spec) => command.each_key(spec, |index| keys.push((database, index))),
-        Effect::Cross { key_at, database: other, .. } => keys.extend([(database, 1), (other, key_at)]),
         // Most commands have their key there.
-        Effect::Unknown => keys.push((database, 1)),
+        Effect::Unknown if command.length(1) <= RESP_KEY_BYTES_MAX as u64 => written.add(database, command.word(1))?,
         Effect::Swap(..) | Effect::Script => written.is_everything = true,
-        Effect::None | Effect::Select(_) | Effect::FlushAll | Effect::FlushDatabase => {}
+        _ => {}
     }
-    for (database, index) in keys.into_iter().filter(|(_, index)| command.length(*index) <= RESP_KEY_BYTES_MAX as u64) {
-        let mut name = Vec::new();
-        command.open(index).read_to_end(&mut name).map_err(spool::failure)?;
-        written.add(database, &name)?;
-    }
-    Ok(())
+    command.each_name(database, |database, name| written.add(database, name))
 }
 
 /// Deletes the keys of one master of a cluster.

@@ -25,16 +25,20 @@ use super::source::Source;
 use super::stream::Streams;
 use crate::limits::RESP_KEY_BYTES_MAX;
 use crate::node::control::units::counted;
-use crate::node::tools::transfer::Stop;
+use crate::node::tools::transfer::arguments::Import;
 use crate::node::tools::transfer::connection::Reply;
 use crate::node::tools::transfer::counts::{Counts, key_name};
 use crate::node::tools::transfer::cursor::Cursor;
 use crate::node::tools::transfer::progress::Total;
 use crate::node::tools::transfer::target::{Purpose, following};
+use crate::node::tools::transfer::{Stop, requests};
 use crate::runtime::os::clock::unix_ms;
 
 /// Returns the report. After a failure the source is not paused.
-pub(super) fn run(mut streams: Streams<'_>, may_skip: bool) -> Result<String, Failure> {
+pub(super) fn run(mut streams: Streams<'_>, import: &Import) -> Result<String, Failure> {
+    if obstacle(streams.source, import)?.is_none() {
+        await_sentinels(&mut streams)?;
+    }
     streams.progress.begin("catching up", Total::None);
     streams.catch_up()?;
     streams.written = Some(KeyList::default());
@@ -42,7 +46,7 @@ pub(super) fn run(mut streams: Streams<'_>, may_skip: bool) -> Result<String, Fa
     streams.target.pipeline.ignores_refusals = true;
     let mut switch = Switch {
         streams,
-        may_skip,
+        import,
         has_left_out: false,
         size: BatchSize::new(),
         stage: Stage::Running,
@@ -57,9 +61,39 @@ pub(super) fn run(mut streams: Streams<'_>, may_skip: bool) -> Result<String, Fa
     report
 }
 
+/// The reason why the tool must not pause the source.
+fn obstacle(source: &mut Source, import: &Import) -> Result<Option<String>, Stop> {
+    let unreachable = source.find_master()?;
+    let is_shared = source.keys_left_out(&import.databases)? > 0;
+    Ok(unreachable.or_else(|| is_shared.then(|| format!("{} has other databases in use", source.name))))
+}
+
+/// A Sentinel's PING waits behind its paused PUBLISH. So it would promote a replica, whose writes never reach the node.
+fn await_sentinels(streams: &mut Streams<'_>) -> Result<(), Failure> {
+    if !streams.source.has_sentinels()? {
+        return Ok(());
+    }
+    streams.progress.tell(
+        "Sentinel watches the source, and would take the pause for a failure. Stop all sentinels, and the switch goes on.\n\
+         Or run `SENTINEL SET NAME down-after-milliseconds 3600000` at each, and ask for the switch again.",
+    );
+    streams.progress.begin("waiting for the sentinels to stop", Total::None);
+    let mut asked = Instant::now();
+    while !requests::take_switch() {
+        streams.follow()?;
+        if asked.elapsed() >= SENTINELS_PERIOD {
+            asked = Instant::now();
+            if !streams.source.has_sentinels()? {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
 struct Switch<'a> {
     streams: Streams<'a>,
-    may_skip: bool,
+    import: &'a Import,
     /// The source has a key that `--skip` has left out.
     has_left_out: bool,
     size: BatchSize,
@@ -165,7 +199,7 @@ impl Switch<'_> {
         report += &match self.stage {
             Stage::Quiet => "The source is not paused: a later write to it will not reach the node.".into(),
             _ => format!(
-                "The source's writers have waited for {}, and will for an hour. Shut it down before then; CLIENT UNPAUSE calls the switch off.",
+                "The source's writers have waited for {}, and will for an hour. Shut it down before then, once this tool has ended; CLIENT UNPAUSE calls the switch off.",
                 time(pause)
             ),
         };
@@ -173,15 +207,7 @@ impl Switch<'_> {
     }
 
     fn stop_writers(&mut self) -> Result<(), Failure> {
-        let mut obstacle = None;
-        for server in &mut self.streams.source.servers {
-            let info = server.info("replication")?;
-            let address = &server.endpoint.address;
-            if info.field("master_link_status").is_some_and(|status| status != "up") {
-                return Err(Failure::Final(format!("{address} has lost its master, and may lack writes; follow the master")));
-            }
-            obstacle = obstacle.or(info.field("master_host").map(|_| format!("{address} is a replica")));
-        }
+        let mut obstacle = obstacle(self.streams.source, self.import)?;
         if obstacle.is_none() {
             self.stage = Stage::Paused { renewed: Instant::now() };
             obstacle = pause(self.streams.source, LEASE)?;
@@ -191,7 +217,16 @@ impl Switch<'_> {
                 unpause(self.streams.source);
             }
             self.stage = Stage::Quiet;
-            self.streams.progress.tell(&format!("{obstacle}, so the tool cannot pause the writers. Stop the writers now."));
+            // Silence proves nothing: a writer may be slow, or a replica's link may stall.
+            requests::take_switch();
+            self.streams.progress.tell(&format!(
+                "{obstacle}, so the tool cannot pause the writers. Stop the writers now, wait until {} has all their writes, and ask for the switch again.",
+                self.streams.source.name
+            ));
+            self.streams.progress.begin("waiting for the second `switch`", Total::None);
+            while !requests::take_switch() {
+                self.streams.follow()?;
+            }
             self.streams.progress.begin("waiting for a second without writes", Total::None);
             self.streams.last_write = Instant::now();
         }
@@ -216,7 +251,8 @@ impl Switch<'_> {
     fn compare_everything(&mut self) -> Result<(), Failure> {
         self.streams.progress.begin("comparing all keys", Total::Keys(Some(self.streams.source.keys_count()?)));
         for server in 0..self.streams.source.servers.len() {
-            for database in self.streams.source.servers[server].databases()?.into_keys() {
+            let databases = self.streams.source.servers[server].databases()?.into_keys();
+            for database in databases.filter(|database| self.import.databases.includes(*database)) {
                 let mut cursor = Cursor::default();
                 while let Some(names) =
                     scan::next_keys(&mut cursor, &mut self.streams.source.servers[server], database, self.size.keys_count())?
@@ -340,7 +376,7 @@ impl Switch<'_> {
         names.iter().try_for_each(|name| target.pipeline.send(Purpose::Own, number, name, &[b"DEL", name]))?;
         target.pipeline.drain()?;
         // The report has counted these keys before.
-        let counts = std::mem::replace(&mut target.pipeline.counts, Counts::new(self.may_skip));
+        let counts = std::mem::replace(&mut target.pipeline.counts, Counts::new(self.import.may_skip));
         let copied = scan::copy(&mut self.streams.source.servers[place.server], place.database, names, target);
         let copied = copied.and_then(|_| target.pipeline.drain());
         let has_skipped = std::mem::replace(&mut target.pipeline.counts, counts).has_skipped();
@@ -376,7 +412,7 @@ impl Tally {
 
 /// Pauses the writers of all servers. Returns the reason if one refuses.
 fn pause(source: &mut Source, length: Duration) -> Result<Option<String>, Stop> {
-    for server in &mut source.servers {
+    for server in source.masters() {
         if let Reply::Error(why) = server.ask(&[b"CLIENT", b"PAUSE", length.as_millis().to_string().as_bytes(), b"WRITE"])? {
             return Ok(Some(format!("{} refuses CLIENT PAUSE ({why})", server.endpoint.address)));
         }
@@ -386,7 +422,7 @@ fn pause(source: &mut Source, length: Duration) -> Result<Option<String>, Stop> 
 
 /// A server that cannot be reached ends its pause with the lease.
 fn unpause(source: &mut Source) {
-    source.servers.iter_mut().for_each(|server| _ = server.ask(&[b"CLIENT", b"UNPAUSE"]));
+    source.masters().iter_mut().for_each(|server| _ = server.ask(&[b"CLIENT", b"UNPAUSE"]));
 }
 
 /// So few keys are compared in the pause without a further round before it.
@@ -396,6 +432,7 @@ const ROUNDS_MAX: usize = 20;
 const LEASE: Duration = Duration::from_secs(10);
 /// The time in which the user moves the clients.
 const FINAL_PAUSE: Duration = Duration::from_secs(3600);
+const SENTINELS_PERIOD: Duration = Duration::from_millis(250);
 const QUIET_TIME: Duration = Duration::from_secs(1);
 /// Keys and fields that expire so soon are not compared. It also covers a small difference between the clocks.
 const HORIZON_MS: u64 = 1000;

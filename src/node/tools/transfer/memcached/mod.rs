@@ -77,6 +77,7 @@ fn copy(import: &Import, servers: &[Endpoint], progress: &Progress) -> Result<Si
     }
     if let Sink::Node(node) = &mut sink {
         node.members.verify(&mut node.guard)?;
+        node.members.save(&mut node.guard, progress)?.inspect(|warning| node.counts.warn(warning));
     }
     Ok(sink)
 }

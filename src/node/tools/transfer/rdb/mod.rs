@@ -34,6 +34,11 @@ pub(super) trait Sink {
     /// The reader counts the keys that it reads, and all that it skips itself.
     fn counts(&mut self) -> &mut Counts;
 
+    /// Keys of other databases are neither given nor counted.
+    fn wants(&self, _database: u64) -> bool {
+        true
+    }
+
     /// The file says, before its first key, that it is the start of an append-only file.
     fn expect_commands(&mut self) -> Result<(), Stop> {
         Ok(())
@@ -133,7 +138,7 @@ impl File<'_> {
                     };
                     is_named?;
                     self.is_in_key = true;
-                    sink.counts().read += 1;
+                    sink.counts().read += u64::from(sink.wants(self.database));
                     let (deadline_ms, client_flags) = (deadline_ms.take(), std::mem::take(&mut self.client_flags));
                     give(&Key { database: self.database, name: &self.key, deadline_ms, client_flags }, &mut value, sink)?;
                     self.is_in_key = false;
@@ -209,6 +214,7 @@ fn give(key: &Key<'_>, value: &mut Value<'_, '_>, sink: &mut dyn Sink) -> Result
         _ => None,
     };
     match reason {
+        _ if !sink.wants(key.database) => {}
         Some(reason) => sink.counts().skip(Unit::Key, &key_name(key.database, key.name), &reason)?,
         None => sink.key(key, value)?,
     }

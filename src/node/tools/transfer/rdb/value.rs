@@ -105,7 +105,7 @@ impl<'a, 's> Value<'a, 's> {
             1 | 10 | 14 | 18 => Kind::List,
             2 | 11 | 20 => Kind::Set,
             3 | 5 | 12 | 17 => Kind::SortedSet,
-            4 | 13 | 16 | 22 => Kind::Hash,
+            4 | 9 | 13 | 16 | 22 => Kind::Hash,
             7 => Kind::Module,
             15 | 19 | 21 => Kind::Stream,
             _ if version >= VALKEY_VERSION_MIN => return None,
@@ -128,6 +128,10 @@ impl<'a, 's> Value<'a, 's> {
     /// Whether the value has at most so many bytes, unpacked. It stays unread. Call this at most once.
     pub fn fits(&mut self, bytes_max: u64) -> Result<bool, Stop> {
         let Self { form, version, .. } = *self;
+        // A node's RESTORE takes no zipmap.
+        if form == 9 {
+            return Ok(false);
+        }
         self.input.look_ahead(bytes_max, |input| Walk { input, visitor: None }.value(form, version, self.buffers))
     }
 
@@ -288,6 +292,7 @@ impl Walk<'_, '_, '_> {
             given.is_ok()
         };
         let whole = match form {
+            9 => packed::zipmap(block, &mut found),
             11 => packed::intset(block, &mut found),
             10 | 12 | 13 => packed::ziplist(block, &mut found),
             _ => packed::listpack(block, &mut found),

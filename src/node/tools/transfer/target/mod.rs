@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 pub(super) use self::deadlines::Hold;
 pub(super) use self::pipeline::{Pipeline, Purpose};
 pub(super) use self::replay::Replay;
-use super::Stop;
 use super::arguments::{DatabaseMap, Import};
 use super::connection::{Connection, Endpoint};
 use super::counts::{Counts, Unit, key_name};
 use super::members::Members;
 use super::progress::Progress;
 use super::rdb::{self, Key, Kind, Part, Sink, Text, Value};
+use super::{Stop, requests};
 use crate::runtime::os::clock::unix_ms;
 use crate::types::keys::dump::body::{write_length, write_text};
 
@@ -82,6 +82,8 @@ impl Target {
                 "the replay of commands ends with a scan, which the node refuses; start it without --disable_dumping";
             return Err(Stop::Refused(sentence.into()));
         }
+        // Without `abandon`, the held deadlines would stay.
+        requests::catch_stops();
         self.hold.get_or_insert(hold);
         Ok(())
     }
@@ -107,11 +109,18 @@ impl Target {
         hold.release(&mut self.pipeline, &databases, facts.has_slots, progress)
     }
 
-    /// Waits for all replies, releases the deadlines, and fails unless the whole ring is known to have evicted nothing.
+    /// Waits for all replies, releases the deadlines, saves, and fails unless the whole ring is known to have evicted nothing.
     pub fn finish(&mut self, progress: &Progress) -> Result<(), Stop> {
         items::close(self)?;
         self.release_deadlines(progress)?;
-        self.members.verify(self.pipeline.idle(self.pipeline.selected())?)
+        self.members.verify(self.pipeline.idle(self.pipeline.selected())?)?;
+        self.save(progress)?.inspect(|warning| self.pipeline.counts.warn(warning));
+        Ok(())
+    }
+
+    /// As [`Members::save`].
+    pub fn save(&mut self, progress: &Progress) -> Result<Option<String>, Stop> {
+        self.members.save(self.pipeline.idle(self.pipeline.selected())?, progress)
     }
 
     /// Tidies up after an error, if the node can be reached: removes a half-built collection, and releases the deadlines.
@@ -140,10 +149,10 @@ impl Target {
         self.used.keys().copied().collect()
     }
 
-    /// The node's number for a database of the source; `None` if the node lacks it.
+    /// The node's number for a database of the source; `None` if the node lacks it, or it is left out.
     pub fn database(&mut self, source: u64) -> Result<Option<u8>, Stop> {
         let number = self.map.target_of(source);
-        if number >= self.members.facts.routing_prefixes.len() as u64 {
+        if number >= self.members.facts.routing_prefixes.len() as u64 || !self.map.includes(source) {
             return Ok(None);
         }
         let number = number as u8;
@@ -166,6 +175,9 @@ impl Target {
 
     /// The reason to skip the data of a database that the node lacks.
     fn lacks_database(&self, source: u64) -> String {
+        if !self.map.includes(source) {
+            return format!("it reaches database {source}, which the source's URL leaves out");
+        }
         format!("the node has no database {}, so raise its --databases or give --database", self.map.target_of(source))
     }
 
@@ -176,6 +188,7 @@ impl Target {
 
     /// Looks for evictions now and then, so that a long import into a small ring fails early.
     fn guard(&mut self) -> Result<(), Stop> {
+        requests::check_stop()?;
         self.writes_count += 1;
         if self.writes_count.is_multiple_of(1024) && self.guarded.elapsed() >= GUARD_PERIOD {
             items::close(self)?;
@@ -289,6 +302,10 @@ impl Target {
 }
 
 impl Sink for Target {
+    fn wants(&self, database: u64) -> bool {
+        self.map.includes(database)
+    }
+
     fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
         self.store(key, value, Purpose::Key)
     }

@@ -50,6 +50,7 @@ impl Replay {
                 self.database = database;
                 Ok(())
             }
+            effect if !self.is_wanted(effect, target) => Ok(()),
             Effect::Unknown => self.skip(command, target, &command.refusal()),
             Effect::FlushAll => flush(target, &target.used_databases()),
             Effect::FlushDatabase => target.database(self.database).and_then(|database| flush(target, database.as_slice())),
@@ -69,6 +70,17 @@ impl Replay {
                 Some(database) => self.write(command, effect, database, target),
                 None => self.skip(command, target, &target.lacks_database(self.database)),
             },
+        }
+    }
+
+    /// Whether a command reaches a database that is imported.
+    pub fn is_wanted(&self, effect: Effect, target: &Target) -> bool {
+        match effect {
+            Effect::None | Effect::Select(_) => false,
+            Effect::FlushAll | Effect::Script => true,
+            Effect::Swap(one, other) => target.wants(one) || target.wants(other),
+            Effect::Cross { database, .. } => target.wants(self.database) || target.wants(database),
+            Effect::Write(_) | Effect::FlushDatabase | Effect::Unknown => target.wants(self.database),
         }
     }
 
@@ -92,7 +104,7 @@ impl Replay {
         };
         let hold = target.hold.get_or_insert_with(Hold::starting_now);
         match command.lower_name(&mut [0; NAME_BYTES_MAX]) {
-            "restore" if command.length(3) > PAYLOAD_TAIL_BYTES => return self.restore(command, target),
+            "restore" | "restore-asking" if command.length(3) > PAYLOAD_TAIL_BYTES => return self.restore(command, target),
             name @ ("setex" | "psetex") if command.count() == 4 => {
                 if let Some(true_ms) = deadline(command, 2, if name == "setex" { "ex" } else { "px" }) {
                     return set_with_deadline(command, 3, hold.key(true_ms), database, target);

@@ -1,8 +1,8 @@
-//! The user's requests while the tool follows: to switch, or to stop.
+//! The user's requests during an import: to switch, or to stop.
 //!
 //! The switch pauses a server in production, so it takes a word or a signal of its own. Ctrl-C and a stray Enter never begin it.
 //!
-//! Lives here: signals and standard input. Not here: the switch (`switch`).
+//! Lives here: signals and standard input. Not here: the switch (`live::switch`).
 //! Unsafe lives here: foreign calls on a signal set on the stack.
 
 use std::io::{self, BufRead, Read};
@@ -16,12 +16,25 @@ use crate::node::tools::transfer::Stop;
 static IS_SWITCH_WANTED: AtomicBool = AtomicBool::new(false);
 static IS_STOP_WANTED: AtomicBool = AtomicBool::new(false);
 
-/// Begins to take requests. A second request to stop ends the process at once.
-pub(super) fn listen() {
-    for signal in [libc::SIGUSR1, libc::SIGINT, libc::SIGTERM] {
-        // SAFETY: the handler only sets a flag or ends the process. `signal` restarts interrupted calls.
-        unsafe { libc::signal(signal, note as extern "C" fn(libc::c_int) as libc::sighandler_t) };
+/// Turns the signals that end a process into a request to stop. A second Ctrl-C or SIGTERM ends it at once.
+pub(super) fn catch_stops() {
+    catch(libc::SIGINT);
+    catch(libc::SIGTERM);
+    if catch(libc::SIGHUP) == libc::SIG_IGN {
+        // SAFETY: no pointers. The tool runs under `nohup`, and outlives its terminal.
+        unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
     }
+}
+
+/// Returns the former handler.
+fn catch(signal: libc::c_int) -> libc::sighandler_t {
+    // SAFETY: the handler only sets a flag or ends the process. `signal` restarts interrupted calls.
+    unsafe { libc::signal(signal, note as extern "C" fn(libc::c_int) as libc::sighandler_t) }
+}
+
+/// Begins to take requests to switch.
+pub(super) fn listen() {
+    catch(libc::SIGUSR1);
     // Without a thread, the signal still works.
     _ = std::thread::Builder::new().spawn(read_lines);
 }
@@ -33,13 +46,17 @@ pub(super) fn take_switch() -> bool {
 
 /// Fails once the user has asked to stop.
 pub(super) fn check_stop() -> Result<(), Stop> {
-    if IS_STOP_WANTED.load(Relaxed) { Err(Stop::Refused("stopped by a signal, without a switch".into())) } else { Ok(()) }
+    if IS_STOP_WANTED.load(Relaxed) {
+        Err(Stop::Refused("stopped by a signal, before the import was complete".into()))
+    } else {
+        Ok(())
+    }
 }
 
 extern "C" fn note(signal: libc::c_int) {
     if signal == libc::SIGUSR1 {
         IS_SWITCH_WANTED.store(true, Relaxed);
-    } else if IS_STOP_WANTED.swap(true, Relaxed) {
+    } else if IS_STOP_WANTED.swap(true, Relaxed) && signal != libc::SIGHUP {
         // SAFETY: `_exit` is allowed in a handler.
         unsafe { libc::_exit(1) };
     }
