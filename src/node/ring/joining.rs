@@ -236,7 +236,7 @@ pub(super) fn table_ahead(config: &Config, security: Security) -> Result<Option<
         Some(saved) => Some(saved.table),
         None if options.joins.is_empty() => None,
         None if listed.is_empty() && config.ring.expected_count.is_none() => {
-            Some(ask_seeds(&options.joins, options, &address, &client)?)
+            ask_seeds(&options.joins, options, &address, &client).ok()
         }
         None => ask_once(&options.joins, options, &address, &client).ok(),
     };

@@ -77,7 +77,7 @@ impl RingState {
         }
     }
 
-    /// The same, and waits for the answer. `None` without an actor.
+    /// Gives the actor an order, and waits for the answer. `None` without an actor.
     pub(in crate::node) fn order_and_wait(&self, words: &str) -> Option<Result<String, String>> {
         self.ask_and_wait(|on_answer| Asker::Operator(Words::parse(words), on_answer))
     }
