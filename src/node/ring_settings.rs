@@ -45,9 +45,11 @@ impl Target for Applier {
         next.configure(&mut self.config);
         // A client may have changed the policy of this node alone, before the table had one.
         let is_of_ring = table.settings().get(POLICY).is_some();
-        if self.published.has_ring_policy.swap(is_of_ring, Relaxed) || is_of_ring {
+        let mut has_ring_policy = self.published.has_ring_policy();
+        if std::mem::replace(&mut *has_ring_policy, is_of_ring) || is_of_ring {
             set_policy(&self.cores, next.policy.unwrap_or("allkeys-lfu"));
         }
+        drop(has_ring_policy);
         if next.serves_in_minority != before.serves_in_minority {
             let serves = next.serves_in_minority;
             self.published.serves_in_minority.store(serves, Relaxed);

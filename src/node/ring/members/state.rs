@@ -27,7 +27,7 @@ pub struct RingState {
     /// `--minority`, or the table's value in its place.
     pub(in crate::node) serves_in_minority: AtomicBool,
     /// The table has `maxmemory-policy`.
-    pub(in crate::node) has_ring_policy: AtomicBool,
+    has_ring_policy: Mutex<bool>,
     /// For the walks over keys.
     pub(in crate::node) connections: crate::node::control::rpc::Pool,
     view: Mutex<Option<Arc<View>>>,
@@ -68,6 +68,11 @@ impl RingState {
             Err(crossbeam_channel::SendError(Asker::Client(tell))) => Err(tell),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the table has a `maxmemory-policy`. Hold the lock while you change the node's policy.
+    pub(in crate::node) fn has_ring_policy(&self) -> MutexGuard<'_, bool> {
+        self.has_ring_policy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives the actor an order of `pbcache ring`. Without an actor, `on_answer` is dropped.

@@ -71,15 +71,17 @@ pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
 /// In a ring with a member table, the policy is that of all nodes.
 pub(super) fn set_policy(node: &mut NodeState, value: &str) -> Result<(), String> {
     let has_started = node.cores.shared.services.channels.events.has_started.load(Relaxed);
-    let is_of_ring = node.ring.has_ring_policy.load(Relaxed);
+    let is_of_ring = *node.ring.has_ring_policy();
     if has_started && (is_of_ring || node.ring.view().is_some()) {
         match node.ring.order_and_wait(&format!("set {POLICY} {value}")) {
             Some(Ok(_)) => return Ok(()),
             Some(Err(why)) if !why.ends_with(ring::settings::OLDER) => return Err(why),
             _ => log::warn!("CONFIG SET {POLICY} changes only this node of a fixed or mixed ring; send it to all nodes"),
         }
-    } else if is_of_ring {
-        // The table's policy is in effect already, and replaces that of the options.
+    }
+    // During the start, the table's policy may take effect at any moment. It replaces that of the options.
+    let has_ring_policy = node.ring.has_ring_policy();
+    if *has_ring_policy && !has_started {
         return Ok(());
     }
     ring_settings::set_policy(&node.cores, POLICIES.iter().copied().find(|policy| *policy == value).unwrap_or_default());
