@@ -67,6 +67,7 @@ fn the_debian_package_starts_a_node_by_the_line_of_its_unit() {
         ("DEBIAN/conffiles", "/etc/pbcache/pbcache.conf"),
         ("DEBIAN/md5sums", "usr/share/man/man1/pbcache.1.gz"),
         ("usr/bin/pbtune", "ELF"),
+        ("usr/lib/sysusers.d/pbcache.conf", "\nu pbcache "),
         ("usr/share/bash-completion/completions/pbcache", "complete -F"),
         ("usr/share/zsh/vendor-completions/_pbcache", "#compdef pbcache"),
         ("usr/share/fish/vendor_completions.d/pbcache.fish", "complete -c pbcache"),
@@ -108,8 +109,22 @@ fn a_release_has_an_archive_that_runs_and_a_checksum_for_each_file() {
     for file in ["bin/pbtune", "LICENSE", "man/pbcache.1", "completions/_pbcache", "packaging/pbcache.service"] {
         assert!(root.join(file).metadata().expect(file).len() > 0, "{file}");
     }
+    assert!(root.join("packaging/pbcache.sysusers").exists(), "the unit needs its user");
     assert_that_links_lead_somewhere(&root);
     fs::remove_dir_all(folder).unwrap();
+}
+
+/// Symptom: no application reached a unix socket in /run/pbcache, and the unit had no reload. Cause: for a dynamic user, systemd keeps that
+/// folder below /run/private. Cure: a fixed user, which the package creates even while a node with the dynamic one runs.
+#[test]
+fn the_unit_has_a_fixed_user_and_a_reload() {
+    let read = |name: &str| fs::read_to_string(Path::new(SOURCE).join("packaging").join(name)).unwrap();
+    let unit = read("pbcache.service");
+    for line in ["User=pbcache", "Group=pbcache", "StateDirectoryMode=0700", "ExecReload=/bin/kill -HUP $MAINPID"] {
+        assert!(unit.lines().any(|known| known == line), "{line}");
+    }
+    assert!(!unit.contains("\nDynamicUser="));
+    assert!(read("debian/postinst").contains("\nSYSTEMD_NSS_DYNAMIC_BYPASS=1 systemd-sysusers "));
 }
 
 #[test]
