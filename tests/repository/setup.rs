@@ -334,3 +334,18 @@ fn a_step_that_does_not_exist_is_refused_before_anything_is_done() {
     assert_eq!(code, Some(0));
     assert!(help.contains(&format!("steps: {};", STEPS.join(" "))) && help.contains("--no-install"), "{help}");
 }
+
+#[test]
+fn without_an_engine_the_container_step_stops_with_one_sentence() {
+    let machine = Machine::new("no-engine");
+    // Outside the folder of stubs, since the script needs the system's other programs.
+    machine.put("../docker", "echo \"docker $*\" >>\"$TOLD\"; echo 'Cannot connect to the Docker daemon' >&2; exit 1");
+    let told = machine.folder.join("told");
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/run"));
+    command.arg("container").env("PATH", format!("{}:/usr/bin:/bin", machine.folder.display())).env("TOLD", &told);
+    let output = command.env("CARGO_TARGET_DIR", &machine.folder).output().unwrap();
+    let complained = String::from_utf8(output.stderr).unwrap();
+    assert_eq!((output.status.code(), complained.lines().count()), (Some(2), 1), "{complained}");
+    assert!(complained.contains("no Docker engine"), "{complained}");
+    assert_eq!(fs::read_to_string(told).unwrap(), "docker info\n");
+}
