@@ -26,9 +26,9 @@ use crate::version::Version;
 pub struct Command<'a> {
     /// The key and its routing hash.
     pub key: Key<'a>,
-    /// What to do.
+    /// The operation.
     pub verb: Verb,
-    /// What to store, append or prepend; empty for the other verbs.
+    /// The value to store, append or prepend; empty for the other verbs.
     pub value: Value<'a>,
 }
 
@@ -138,7 +138,7 @@ impl Value<'_> {
     }
 }
 
-/// What a command does to its key.
+/// The operation of a command on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// Read, perhaps touch, perhaps create (`get gets gat gats mg`, binary Get and GAT).
@@ -188,7 +188,7 @@ pub struct Call {
     pub database: u8,
 }
 
-/// What a command may do to its item, as far as the order of requests is concerned, and whether it may be executed again.
+/// The possible effect of a command on its item, for the order of requests, and whether the command may be executed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Nothing: it may be executed twice, and at any time.
@@ -209,7 +209,7 @@ impl Effect {
 }
 
 impl Verb {
-    /// What it may do to its item. Every field is named: a new one must be thought of here, or a ring may execute it twice.
+    /// The verb's possible effect on its item. Every field is named: a new one must be thought of here, or a ring may execute it twice.
     pub const fn effect(&self) -> Effect {
         match *self {
             Verb::Get(Get { touch, vivify, recache, meta, cas_new: _, peek: _, remaining_before: _, recache_before: _ }) => {
@@ -295,7 +295,7 @@ impl<'a> Command<'a> {
 /// Which present state a store wants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreMode {
-    /// Whatever is there.
+    /// Store unconditionally.
     #[default]
     Set,
     /// Only if absent; on a present item it counts as a use.
@@ -386,7 +386,7 @@ pub struct Arithmetic {
     pub remaining_before: bool,
 }
 
-/// What the client asks of the node rather than of a key. Answered by the control plane, on all cores.
+/// A request to the node rather than to a key. Answered by the control plane, on all cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control<'a> {
     /// `flush_all [delay]`: a version fence on every core, now or at the time that the exptime means.
@@ -415,7 +415,7 @@ pub enum Control<'a> {
     DebugTime { words: &'a [u8] },
 }
 
-/// What a Redis client asks of the node, or says of itself.
+/// A Redis client's request to the node, or its information about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question<'a> {
     /// The command, as the registry calls it: `client|list`.
@@ -430,7 +430,7 @@ pub struct Question<'a> {
     pub database: u8,
 }
 
-/// What a Redis client wants to hear, or no more.
+/// A Redis client's request to subscribe or unsubscribe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Channels<'a> {
     /// Channels of which kind.
@@ -443,7 +443,7 @@ pub struct Channels<'a> {
     pub is_line: bool,
 }
 
-/// What is listened to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelKind {
     /// A channel.
@@ -461,7 +461,7 @@ impl ChannelKind {
     pub const ALL: [Self; Self::COUNT] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
-/// What a Redis client asks of several cores at once.
+/// A Redis client's request to several cores at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Together<'a> {
     /// One command whose keys may lie anywhere, or that may wait for them.
@@ -572,14 +572,14 @@ pub struct Wait {
     pub null_array: bool,
 }
 
-/// What a reply tells about an item.
+/// An item as a reply shows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Item<'e> {
     /// The value.
     pub value: Value<'e>,
     /// Opaque flags of the client.
     pub client_flags: u32,
-    /// What `gets` and meta `c` show: the version, or what meta `E` set.
+    /// The value that `gets` and meta `c` show: the version, or the value that meta `E` set.
     pub cas: u64,
     /// Absolute expiry.
     pub expiry: Expiry,
@@ -669,7 +669,7 @@ impl<'a> Replica<'a> {
     }
 }
 
-/// What only items of Redis clients have.
+/// The attributes that only items of Redis clients have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Typing {
     /// The type.

@@ -45,7 +45,7 @@ impl Protocol {
     }
 }
 
-/// What a request does.
+/// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads of a value, those that touch included.
@@ -183,7 +183,7 @@ fn bucket(ns: u64) -> usize {
     ((u64::BITS - times.leading_zeros()) as usize).min(BUCKETS - 1)
 }
 
-/// What one core knows of the time that requests take.
+/// The latency statistics of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Latency {
     /// Requests executed in this turn.
@@ -220,7 +220,7 @@ impl Latency {
         all
     }
 
-    /// What most requests of this turn were, if there were any, and how many there were in all.
+    /// The most frequent kind of request in this loop iteration, if there was any, and the total number of requests.
     pub fn turn_so_far(&self) -> (Option<Kind>, u32) {
         let most = (0..KINDS).max_by_key(|&kind| self.turn[kind]).filter(|&kind| self.turn[kind] > 0);
         (most.map(|kind| Kind(kind as u8)), self.turn.iter().sum())

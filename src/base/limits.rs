@@ -48,7 +48,7 @@ pub const HTTP_BODY_BYTES_PER_S: usize = 1 << 10;
 /// Seconds after which an HTTP connection is closed that asks nothing, or takes nothing of its answers.
 pub const HTTP_IDLE_S_MAX: u32 = 75;
 
-/// What is still read, and dropped, of an HTTP client that was refused, in bytes, lest a reset take the answer from it. RFC 9112 section 9.6.
+/// Most bytes that are still read and dropped from a refused HTTP client, so that a reset does not discard the response. RFC 9112 section 9.6.
 pub const HTTP_LINGER_BYTES_MAX: usize = 64 << 10;
 /// The same in seconds.
 pub const HTTP_LINGER_S_MAX: u32 = 2;
@@ -280,7 +280,7 @@ pub const ADMIN_WATCHERS_MAX: usize = 16;
 /// Connections beyond `ADMIN_CONNECTIONS_MAX` that have a moment to read why they end; of more, the socket is closed without a word.
 pub const ADMIN_LEAVING_MAX: usize = 256;
 
-/// What such a client may still send meanwhile, in bytes: a body that was refused for its length.
+/// Most bytes that such a client may still send meanwhile: a body that was refused for its length.
 pub const ADMIN_DROPPED_BYTES_MAX: u64 = 16 << 20;
 
 /// Longest body of a request to the admin listener, in bytes.
@@ -310,7 +310,7 @@ pub const BOARD_READS_MAX: u32 = 1000;
 /// Capacity of a connection's out-of-order bytes that is kept when it is idle, in bytes.
 pub const STASH_KEPT_BYTES_MAX: usize = 16 << 10;
 
-/// What a process may have beside `--memory_size`, in bytes, with any number of cores, clients and nodes. A core's part adds up as
+/// The memory that a process may use beside `--memory_size`, in bytes, with any number of cores, clients and nodes. A core's part adds up as
 ///
 /// | of one core | KiB | |
 /// |---|---|---|
@@ -347,7 +347,7 @@ pub const RECEIVE_BUFFERS_BYTES: usize = RECEIVE_BUFFERS_COUNT as usize * RECEIV
 /// Usual output of one turn of a core, in bytes, and a piece of it that is put together elsewhere.
 pub const OUTPUT_BYTES_PER_CORE: usize = 4 * OUTPUT_TURN_BYTES_MAX + 2 * OUTPUT_TURN_BYTES_MAX;
 
-/// What a core holds for its connections and other nodes that is not charged to the memory of items, in bytes.
+/// The memory that a core may hold for its connections and other nodes without a charge to the memory of items, in bytes.
 pub const HELD_BYTES_FREE: usize = 256 << 10;
 /// Most random elements that a core gives at once, with repetition; more are sent in slices.
 pub const SAMPLE_COUNT_MAX: usize = 1 << 20;
@@ -355,7 +355,7 @@ pub const SAMPLE_COUNT_MAX: usize = 1 << 20;
 pub const READERS_PART: usize = 8;
 /// Readers that are remembered, for each key that is.
 pub const READERS_PER_KEY: usize = 8;
-/// What is charged beyond, is charged in steps of this many bytes.
+/// Memory beyond `HELD_BYTES_FREE` is charged in steps of this many bytes.
 pub const HELD_BYTES_STEP: usize = 64 << 10;
 
 /// Memory that a node sets aside from `--memory_size` for each core's receive buffers and held requests, in bytes, at most: with few
@@ -481,7 +481,7 @@ pub const PEER_ACTIVE_MS: u64 = 1000;
 /// Times that a write starts again because another node had something newer.
 pub const PEER_CONFLICTS_MAX: u8 = 4;
 
-/// What a key takes that another node has announced as missing here, in bytes. All of them take a quarter of this core's part of
+/// The memory of a key that another node has announced as missing here, in bytes. All of them take a quarter of this core's part of
 /// `--handoff_memory` at most; with more, all items that the other node may have a newer version of count as stale.
 pub const PEER_MISSING_BYTES: usize = 32;
 
@@ -489,7 +489,7 @@ pub const PEER_MISSING_BYTES: usize = 32;
 /// times `PEER_PING_MS`.
 pub const PEER_UNCOMMITTED_MS_MAX: u64 = 1000;
 
-/// What an uncommitted copy takes beside its key, in bytes. All of them take a quarter of this core's part of
+/// The memory of an uncommitted replica beside its key, in bytes. All of them take a quarter of this core's part of
 /// `--handoff_memory` at most, or 64 KiB where that is more; of more, the oldest become hints.
 pub const PEER_UNCOMMITTED_BYTES: usize = 24;
 
@@ -578,7 +578,7 @@ const _: () = assert!(PERCENT_KEY_BYTES_MAX + HTTP_WORDS_BYTES_MAX + 256 <= PEER
 const _: () = assert!(HTTP_LINE_BYTES_MAX < HTTP_HEAD_BYTES_MAX);
 const _: () = assert!(ITEM_BYTES_DEFAULT <= ITEM_BYTES_MAX);
 
-/// What an item counts against `--max_item_size`, in bytes: key, value and memcached's header of 48 bytes, CAS, and ends, so that
+/// The size of an item for `--max_item_size`, in bytes: key, value and memcached's header of 48 bytes, CAS, and ends, so that
 /// the largest value that fits is about the same as on memcached with the same `-I`.
 pub const fn item_total_bytes(key_bytes: usize, value_bytes: usize) -> usize {
     key_bytes + value_bytes + 48 + 8 + 3

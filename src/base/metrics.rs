@@ -28,7 +28,7 @@ macro_rules! counters {
                 $(self.$field += other.$field;)*
             }
 
-            /// What was counted since an earlier moment.
+            /// The counts since an earlier moment.
             pub fn since(&self, before: &Counters) -> Self {
                 Self { $($field: self.$field.saturating_sub(before.$field),)* }
             }
@@ -41,13 +41,13 @@ macro_rules! counters {
     };
 }
 
-/// What is known of one counter.
+/// The description of one counter.
 pub struct Row {
     /// Name of the field; the Prometheus name is `pbcache_` + field + `_total`.
     pub field: &'static str,
     /// Name in memcached's `stats`; empty if memcached has none.
     pub stat: &'static str,
-    /// What it counts.
+    /// The help text.
     pub help: &'static str,
     /// Reads it.
     pub read: fn(&Counters) -> u64,

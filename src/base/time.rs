@@ -66,7 +66,7 @@ impl Monotonic {
         Self(ms)
     }
 
-    /// What the clock says, in milliseconds.
+    /// The clock's reading, in milliseconds.
     pub const fn ms(self) -> u64 {
         self.0
     }

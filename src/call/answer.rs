@@ -22,7 +22,7 @@ pub enum Protocol {
     /// Since 2010.
     #[default]
     Resp2,
-    /// What `HELLO 3` asks for.
+    /// The protocol that `HELLO 3` selects.
     Resp3,
 }
 

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 
 pub(crate) mod reach;
 
-/// What commands are run with.
+/// The context in which commands run.
 pub struct Runner<'r> {
     /// The commands that there are.
     pub registry: &'r Registry,
@@ -26,7 +26,7 @@ pub struct Runner<'r> {
     pub now: Timestamp,
     /// Numbers for `SPOP` and its like.
     pub random: &'r mut Random,
-    /// What the commands tell, if somebody listens.
+    /// The events that the commands emit, if there is a listener.
     pub events: Option<&'r mut Vec<Event>>,
 }
 
@@ -209,7 +209,7 @@ impl Runner<'_> {
         match done {
             Ok(Done::Answered) => {}
             Ok(Done::Wait { null_array, .. }) => {
-                // What moves an element answers as its relatives that do not wait.
+                // A command that moves an element answers like its non-blocking relatives.
                 let moves = |spec: &Spec| ["blmove", "brpoplpush"].contains(&spec.name);
                 put_timeout(call, null_array && !self.registry.spec(call.number).is_some_and(moves), answer);
             }
@@ -246,7 +246,7 @@ mod tests {
         let mut both = batch.clone();
         both.swap_databases((0, 7));
         assert_eq!(calls(&both.bytes).map(|(call, _)| call.database).collect::<Vec<_>>(), [0, 7]);
-        // What is cut is no command.
+        // A truncated entry is not a command.
         assert_eq!(calls(&batch.bytes[..batch.bytes.len() - 1]).count(), 1);
         assert_eq!(calls(&batch.bytes[..10]).count(), 0);
     }

@@ -109,7 +109,7 @@ pub(crate) const ONLY_STRINGS: &str = "UPSTREAM takes the writes of this key, an
 /// One key.
 #[derive(Default)]
 pub struct Image {
-    /// What it has; `None` where it is not there.
+    /// The key's value; `None` if the key does not exist.
     pub value: Option<Value>,
     /// A command has changed it.
     pub is_changed: bool,
@@ -125,7 +125,7 @@ impl Image {
     }
 }
 
-/// What a key has.
+/// The value and the metadata of a key.
 pub struct Value {
     /// Its type.
     pub kind: Kind,

@@ -52,7 +52,7 @@ pub use crate::value::{Deadline, Kind, Large};
 
 old_paths!(call);
 
-/// What a key has.
+/// The value and the metadata of a key.
 pub struct Stored<'a> {
     /// Its type.
     pub kind: Kind,
@@ -123,7 +123,7 @@ pub struct Put<'a> {
 /// A change of some bytes of a packed value.
 #[derive(Clone, Copy, Debug)]
 pub struct Splice<'a> {
-    /// What stands in front from now on.
+    /// The new bytes at the front.
     pub front: &'a [u8],
     /// In the place of so many bytes.
     pub front_bytes: usize,
@@ -131,7 +131,7 @@ pub struct Splice<'a> {
     pub at: usize,
     /// How many bytes go there.
     pub removed: usize,
-    /// What comes there, in pieces.
+    /// The bytes that are inserted there, in pieces.
     pub pieces: [&'a [u8]; 4],
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn copy_pieces(pieces: &[&[u8]], room: &mut [u8]) {
 
 /// The keys that a command may reach: those that it has named. Nothing of a key that has ended is seen.
 pub trait Keys {
-    /// What a key has, as a use of it.
+    /// Reads a key, and counts that as a use.
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>>;
     /// The same without counting as a use (`TYPE`, `TTL`, `OBJECT`).
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>>;
@@ -284,7 +284,7 @@ pub trait Keys {
         Ok(false)
     }
 
-    /// What is known of a key beside its value, without counting as a use. Of a copy that a transaction works on, that it is used now.
+    /// The metadata of a key; this does not count as a use. A transaction's copy of a key reports that it is used now.
     fn facts(&mut self, key: &[u8]) -> Option<Facts> {
         let value_bytes = match self.peek(key)?.value {
             Content::Packed(bytes) => bytes.len(),
@@ -391,7 +391,7 @@ pub trait Keys {
     #[doc(hidden)]
     fn count_read(&mut self, _key: &[u8]) {}
 
-    /// What a script needs beside keys; `None` where no script can run.
+    /// The services that a script needs beside keys; `None` where no script can run.
     #[doc(hidden)]
     fn host(&mut self) -> Option<&mut dyn scripts::Host> {
         None
@@ -401,7 +401,7 @@ pub trait Keys {
 /// Databases of a Redis that was not told otherwise.
 const DATABASES_USUAL: u8 = 16;
 
-/// What is known of a key beside its value: for `OBJECT` and `MEMORY USAGE`.
+/// The metadata of a key: for `OBJECT` and `MEMORY USAGE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// Seconds since its last use.
@@ -412,7 +412,7 @@ pub struct Facts {
     pub bytes: usize,
 }
 
-/// What a command works with.
+/// The context of a command.
 pub struct Work<'w> {
     /// The keys that it has named.
     pub keys: &'w mut dyn Keys,
@@ -497,7 +497,7 @@ impl Work<'_> {
 pub struct Event {
     /// `$` for strings, `g` for keys of any type, `h` `l` `s` `z`, ..
     pub class: u8,
-    /// What took place: `hset`, `del`, ..
+    /// The name of the event: `hset`, `del`, ..
     pub name: &'static str,
     /// The number of its database.
     pub database: u8,
@@ -529,7 +529,7 @@ impl Event {
 /// The class of what is said to a channel: no letter has it.
 const MESSAGE: u8 = 0;
 
-/// What has become of a command.
+/// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
     /// The answer is written.
@@ -563,9 +563,9 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// What most commands say of their options.
+    /// The error of most commands for wrong options.
     pub const SYNTAX: Self = Self::Line("ERR syntax error");
-    /// What commands say of a word that is no number.
+    /// The error for an argument that is not an integer.
     pub const NO_INTEGER: Self = Self::Line("ERR value is not an integer or out of range");
     /// The same, where a fraction would do.
     pub const NO_FLOAT: Self = Self::Line("ERR value is not a valid float");

@@ -34,13 +34,13 @@ pub struct Spec {
     pub flags: u32,
     /// Which words are keys.
     pub keys: Keys,
-    /// What it does. The words are those of the request, the name first.
+    /// The handler. It gets the arguments of the request, the name first.
     pub run: Handler,
     /// Heading in the documentation: `string`, `hash`, `generic`, ..
     pub group: &'static str,
     /// The release of Redis that has it first.
     pub since: &'static str,
-    /// What it does, in a sentence.
+    /// A description in one sentence.
     pub summary: &'static str,
 }
 
@@ -66,7 +66,7 @@ impl Spec {
     }
 }
 
-/// What clients are told of a command, and what routing asks.
+/// The flags of a command, for clients and for routing.
 pub mod flag {
     /// Changes data.
     pub const WRITE: u32 = 1;
@@ -189,11 +189,11 @@ impl Keys {
 pub struct Type {
     /// The mark of its values.
     pub kind: Kind,
-    /// What `TYPE` answers.
+    /// The reply to `TYPE`.
     pub name: &'static str,
     /// Whether these bytes are a packed form that its commands can work on. Total: any byte may come, from a disk or a node.
     pub check: fn(&[u8]) -> bool,
-    /// What `OBJECT ENCODING` answers.
+    /// Gives the reply to `OBJECT ENCODING`.
     pub encoding: fn(&Content<'_>) -> &'static str,
     /// The structure of a packed form that is too long to be copied at every change. `None` where it may stay packed.
     pub grow: fn(&[u8]) -> Option<Box<dyn Large>>,

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// What the core at the other end of a link has promised.
+/// The lease that the core at the other end of a link has granted.
 #[derive(Default)]
 struct Lease {
     /// Until when it is valid.
@@ -190,7 +190,7 @@ impl Leases {
         links.of_node(node).iter().for_each(|&link| self.end(link));
     }
 
-    /// What the cores of a node have said counts no more: it has other ones, or has lost its memory.
+    /// Discards the leases and announcements of a node's cores: it has other cores now, or has lost its memory.
     pub(super) fn forget_node(&mut self, node: PeerId, links: &Links) {
         for &link in links.of_node(node) {
             self.end(link);
@@ -276,7 +276,7 @@ impl Leases {
     /// The core at the other end of a link was asked at `sent_at`, and has nothing for us any more.
     pub(super) fn forget_all_missing(&mut self, link: LinkId, sent_at: Monotonic) {
         let Some(lease) = self.known_lease_mut(link) else { return };
-        // What it has announced since, it has announced later.
+        // Keys that it announced after that request are still missing.
         if sent_at > lease.missing_at {
             let forgotten = std::mem::take(&mut lease.missing_keys).len();
             self.missing_count -= forgotten;

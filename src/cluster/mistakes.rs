@@ -38,15 +38,15 @@ pub enum Mistake {
     AlwaysAuthoritative,
     /// Keys that others have announced as missing here are not fetched from them.
     MissingIgnored,
-    /// What a change of view gives to a node is not marked as missing there.
+    /// The data that a change of view assigns to a node is not marked as missing there.
     GainsForgotten,
-    /// Who will own a bucket gets no copies of what is written before that.
+    /// The next owner of a bucket gets no replicas of the writes before it owns the bucket.
     PendingForgotten,
     /// A core coordinates what another one did under the view before, without that one's word.
     WordNotAwaited,
     /// A core says that nothing of the view before is under way there while something is.
     SettledEarly,
-    /// What a core reports under another view counts as said under this one.
+    /// A core's report under another view counts as one under this view.
     OtherViewHeard,
     /// A node is taken to have all that it is to own, whatever it still lacks.
     WholeEarly,
@@ -64,7 +64,7 @@ pub enum Mistake {
     DeadlineIgnored,
     /// A command that was sent to a node that has gone is given to another one at once.
     GivenUpEarly,
-    /// What a node that has gone may have executed is executed again, whatever was written since.
+    /// A command that a lost node may have executed is executed again, regardless of later writes.
     RepeatedBlindly,
     /// A read that may have passed the writes behind it is executed again.
     ReadsRepeated,
@@ -78,25 +78,25 @@ pub enum Mistake {
     NotRepaired,
     /// Keys that others have announced stay announced when they have nothing left.
     MissingKept,
-    /// What a node does not own stays there for good.
+    /// Items that a node does not own stay there for good.
     UnownedKept,
-    /// What a change has taken from a node goes at once, whoever still needs it.
+    /// Items that a change has taken from a node are dropped at once, even if another node still needs them.
     DroppedAtOnce,
     /// A write is answered when those have it that own its key next.
     PendingCounts,
     /// A node that a change gives something to gets all that it owns, from everybody.
     AllSent,
-    /// Who is brought partitions does not hear up to which version things were deleted there.
+    /// The receiver of partitions is not sent the version up to which items were deleted there.
     FencesUnsent,
-    /// What is brought to a node goes on where it stood, though the node has lost its memory since.
+    /// A transfer to a node resumes at its cursor, though the node has lost its memory since.
     CursorKept,
-    /// What only one of two owners has is brought to the other one, though that one may have evicted it.
+    /// An item that only one of two owners has is sent to the other one, though that one may have evicted it.
     MissingRepaired,
     /// A flush is answered before the other nodes have.
     FlushAlone,
     /// Versions of peers are believed, however late.
     FarVersionsBelieved,
-    /// What has changed in a copy is taken over whatever it was before.
+    /// A change to a replica is applied regardless of the version that the replica had before.
     BaseIgnored,
     /// A key is said to be held, and is not.
     #[cfg(feature = "planted_faults")]

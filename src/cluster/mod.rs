@@ -145,21 +145,21 @@ impl ClusterOptions {
 
 /// The part of a core that knows other nodes.
 pub struct Cluster {
-    /// Who owns what.
+    /// The members and the owners of each bucket.
     pub view: Arc<View>,
     /// How to take part.
     pub options: ClusterOptions,
     /// Links to the others.
     pub links: Links,
-    /// What they have promised.
+    /// The leases that they have granted.
     pub leases: Leases,
     /// Requests under way to them.
     pub requests: Requests,
-    /// What others lack.
+    /// The writes that other nodes lack.
     pub hints: Hints,
     /// How far they are with the view.
     progress: Progress,
-    /// What happened.
+    /// The statistics.
     pub figures: Figures,
     /// Clients wait in the event loop for room in the table of requests, and later ones must queue behind them.
     pub(crate) has_waiting_clients: bool,
@@ -419,7 +419,7 @@ impl Cluster {
         self.operations.stored_bytes() + self.requests.bytes()
     }
 
-    /// What the other nodes have reported under this view, and whether this core has all that it is to own.
+    /// The other nodes' reports under this view, and whether this core has all the data that it is to own.
     pub fn reports(&self) -> Reports {
         let mut reports = self.progress.reports(&self.view, &self.links);
         reports.has_leftovers = self.handoffs.has_leftovers();

@@ -183,7 +183,7 @@ impl Progress {
         self.earlier.retain(|(_, ended_at)| at < *ended_at + limits::PEER_OPERATION_MS_MAX);
     }
 
-    /// What this core reports.
+    /// The flags that this core reports.
     pub(super) fn flags(&mut self, links: &Links, operations: &mut Operations) -> ReportFlags {
         let mut givers = self.givers.take().unwrap_or_else(|| links.others().collect());
         givers.retain(|&node| !links.overlapping(node).all(|link| self.says(link, ReportFlags::GAVE_ALL)));
@@ -208,7 +208,7 @@ impl Progress {
         is_over
     }
 
-    /// What the others have reported to this core, under this view.
+    /// The other nodes' reports to this core, under this view.
     pub(super) fn reports(&self, view: &View, links: &Links) -> Reports {
         let report = |node: PeerId| {
             let overlapping: Vec<LinkId> = links.overlapping(node).collect();

@@ -55,7 +55,7 @@ pub struct Turn<'a> {
     pub engine: &'a mut Engine,
     /// Its counters.
     pub counters: &'a mut Counters,
-    /// What is noted of the commands for who asked for it.
+    /// Records commands for the clients that have asked to observe them.
     pub observer: &'a mut Observer,
     /// Its part of the ring.
     pub cluster: &'a mut Cluster,
@@ -132,7 +132,7 @@ impl Turn<'_> {
         self.cluster.drain = Drain::Finishing;
         invalidation::end_all(self);
         subscriber::tick(self);
-        // What waits goes back to where it came from.
+        // Waiting requests go back to their senders.
         responses::retry(self);
     }
 
@@ -471,7 +471,7 @@ impl Turn<'_> {
         coordinator::advance_woken(self);
     }
 
-    /// What is to be done now and then. Cheap when it is called too often.
+    /// Does the periodic work. Cheap when it is called too often.
     pub fn tick(&mut self) {
         // A visitor has not read this core's sockets, and must not take their links for silent.
         if self.cluster.is_visited {
@@ -607,7 +607,7 @@ impl Turn<'_> {
         hint_log::finish_restore(self, is_damaged);
     }
 
-    /// What every frame says.
+    /// The stamp that every frame carries.
     #[inline]
     pub fn stamp(&self) -> Stamp {
         Stamp {
@@ -624,7 +624,7 @@ impl Turn<'_> {
         head.view == self.cluster.view.stamp()
     }
 
-    /// What a frame says of now.
+    /// The stamp and the time for a frame that is sent now.
     #[inline]
     pub(super) fn moment(&self) -> Moment {
         Moment { stamp: self.stamp(), at: self.at }
@@ -749,7 +749,7 @@ impl Turn<'_> {
         self.cluster.operations.outdate_reads(planted!(self.cluster.options, StandInRepeats));
     }
 
-    /// What a node says of itself. Only its cores tell of its disk.
+    /// Handles the identity that a node has sent. Only its cores report its persistence.
     fn on_identity(&mut self, node: PeerId, identity: &Identity, persistence: Option<Persistence>) {
         let was_unknown = self.cluster.links.node(node).cores.is_none();
         let known = self.cluster.links.on_identity(node, identity);

@@ -1,4 +1,4 @@
-//! Who is in the ring: the member table and what follows from it.
+//! The members of the ring: the member table and what follows from it.
 //!
 //! ```text
 //!   --ringnode a, b, c/weight=2  +  this node  --> View { ring, nodes sorted by id, which of them is me }   immutable, shared by the cores
@@ -32,31 +32,31 @@ old_paths!(cluster::view);
 /// One node as the table has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Who it is, for good.
+    /// The node's permanent id.
     pub id: NodeId,
     /// Where it listens for clients and peers: `HOST:PORT`.
     pub address: String,
     /// Its share.
     pub weight: u32,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
 }
 
 /// A node of a view.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// What was configured.
+    /// The configured entry.
     pub entry: Entry,
     /// Stands for the id on the wire.
     pub node_hash: u64,
-    /// Who it is in this process.
+    /// The node's id in this process.
     pub peer: PeerId,
 }
 
 /// The layout that comes next.
 #[derive(Debug)]
 pub struct TargetLayout {
-    /// Who owns what then.
+    /// The placement after the change.
     pub ring: Ring,
     /// The data moves: everybody writes to both layouts already.
     pub is_moving: bool,
@@ -76,7 +76,7 @@ impl TargetLayout {
     }
 }
 
-/// What a view is made of.
+/// The inputs of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// All nodes of either layout, and this one.
@@ -87,9 +87,9 @@ pub struct Plan {
     pub redundancy: usize,
     /// See `redundancy`.
     pub redundancy_next: usize,
-    /// Who owns now.
+    /// The current owners.
     pub serving: Vec<Member>,
-    /// Who owns next, and whether the data moves.
+    /// The next owners, and whether the data moves.
     pub target: Option<(Vec<Member>, bool)>,
 }
 
@@ -117,7 +117,7 @@ impl Plan {
         Self { entries, buckets, redundancy, redundancy_next: redundancy, serving, target: None }
     }
 
-    /// What follows from a table for one of its nodes, but for its pins: [`View::of_table`] has those too.
+    /// Derives the plan of one node from a table, without the pins: [`View::of_table`] has those too.
     pub fn of_table(table: &Table, me: &NodeId) -> Self {
         let Layouts { serving, target } = changes::layouts(table);
         let is_placed = |id: &NodeId| {
@@ -141,9 +141,9 @@ impl Plan {
 /// The ring as this node sees it. Equal view ids mean equal owners of every key.
 #[derive(Debug)]
 pub struct View {
-    /// Who owns what.
+    /// The current placement.
     pub ring: Ring,
-    /// Who owns what next, where that differs.
+    /// The next placement, where that differs.
     pub target: Option<TargetLayout>,
     /// All nodes of either layout and this one, in the order of their ids.
     pub nodes: Box<[Node]>,
@@ -166,7 +166,7 @@ impl View {
     /// The first view of a process, of these nodes, which all serve; `me` is one of them.
     ///
     /// # Errors
-    /// What the ring refuses: an id twice, weights out of bounds, ..
+    /// The ring refuses the entries: an id twice, weights out of bounds, ..
     pub fn new(entries: &[Entry], me: &NodeId, buckets: u32, redundancy: usize) -> Result<Self, RingError> {
         Self::of(&Plan::settled(entries, buckets, redundancy), &NO_PINS, me, &[])
     }
@@ -174,7 +174,7 @@ impl View {
     /// The first view of a process; `me` is one of the entries.
     ///
     /// # Errors
-    /// What the rings refuse.
+    /// One of the rings refuses its layout.
     pub fn planned(plan: &Plan, me: &NodeId) -> Result<Self, RingError> {
         Self::of(plan, &NO_PINS, me, &[])
     }
@@ -182,7 +182,7 @@ impl View {
     /// The first view of a process whose ring has a member table.
     ///
     /// # Errors
-    /// What the rings refuse.
+    /// One of the rings refuses its layout.
     pub fn of_table(table: &Table, me: &NodeId) -> Result<Self, RingError> {
         Self::of(&Plan::of_table(table, me), &changes::pins(table), me, &[])
     }
@@ -190,7 +190,7 @@ impl View {
     /// The view that comes after this one: other nodes, this one among them, or other copies.
     ///
     /// # Errors
-    /// What the ring refuses; also more nodes, since the start of this process, than there are ids.
+    /// The ring refuses the entries, or this process has seen more nodes since its start than there are ids.
     pub fn next(&self, entries: &[Entry], redundancy: usize) -> Result<Self, RingError> {
         let buckets = self.ring.buckets();
         self.next_planned(&Plan::settled(entries, buckets, redundancy))
@@ -289,12 +289,12 @@ impl View {
         self.peers[usize::from(index.0)]
     }
 
-    /// What the table has of a node, if it is a member.
+    /// The table's entry for a node, if it is a member.
     pub fn node(&self, peer: PeerId) -> Option<&Node> {
         self.places.get(peer.index()).copied().flatten().map(|place| &self.nodes[usize::from(place)])
     }
 
-    /// What this node is called, whether it is a member or was one.
+    /// The id of a node, whether it is a member or was one.
     pub fn id_of(&self, peer: PeerId) -> &NodeId {
         &self.seen[peer.index()]
     }
@@ -418,7 +418,7 @@ impl View {
         self.target.is_some() && self.pending(bucket).contains(&peer)
     }
 
-    /// What stands for the view in frames.
+    /// The digest that identifies the view in frames.
     #[inline]
     pub fn stamp(&self) -> u32 {
         (self.id.0 ^ (self.id.0 >> 32)) as u32
@@ -495,7 +495,7 @@ const NO_PINS: [Vec<Pin>; 2] = [Vec::new(), Vec::new()];
 /// Nodes that one process may ever see in its views: ids are 16 bits, and none is given twice.
 const PEERS_MAX: usize = 1 << 16;
 
-/// What stands for an id in frames.
+/// The hash that identifies a node in frames.
 pub fn node_hash(id: &NodeId) -> u64 {
     xxh3_64(id.as_str().as_bytes())
 }

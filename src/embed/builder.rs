@@ -30,7 +30,7 @@ pub struct Builder {
 
 type Hook = Box<dyn FnOnce(&mut Config) -> Result<(), String> + Send>;
 
-/// Who is served at the ports of a node.
+/// The callers that the ports of a node serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Doors {
@@ -99,7 +99,7 @@ impl Builder {
         self.option("redundancy", copies)
     }
 
-    /// Who is served at the node's ports; only other nodes by default.
+    /// Sets the callers that the node's ports serve; only other nodes by default.
     pub fn doors(self, doors: Doors) -> Self {
         Self { doors, ..self }
     }

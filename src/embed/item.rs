@@ -1,4 +1,4 @@
-//! What a program reads, and how long what it writes lives.
+//! The item that a program reads, and the time to live of the items that it writes.
 //!
 //! Lives here: [`Item`] and [`Ttl`]. Not here: their bytes (`meta`).
 

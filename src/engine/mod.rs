@@ -120,7 +120,7 @@ use eviction::Drain;
 
 old_paths!(engine);
 
-/// What an engine must know of the node.
+/// The node's options that an engine needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// `--max_item_size`: largest item (key, value and about 50 bytes of header, see `limits::item_total_bytes`), in bytes.
@@ -135,7 +135,7 @@ pub struct Options {
     pub replication: Option<Replication>,
 }
 
-/// What an engine keeps for the sake of copies elsewhere: tombstones of deleted keys, fences where they are gone, a new version for
+/// The settings for the state that an engine keeps for replication: tombstones of deleted keys, fences where they are gone, a new version for
 /// every change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
@@ -229,7 +229,7 @@ pub struct Engine {
     stopped: replication::stopped_time::StoppedTime,
     /// A structure on its way into the log.
     given: Option<Box<dyn Large>>,
-    /// What the last command has changed in one.
+    /// The last command's changes to structures and long strings.
     deltas: replication::deltas::Deltas,
     listeners: Listeners,
     near: notify::near_cache::NearKeys,
@@ -271,7 +271,7 @@ pub struct Used {
     pub was_visited: bool,
 }
 
-/// What a walk tells about an item.
+/// An item as a walk shows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'e> {
     /// The key.
@@ -280,12 +280,12 @@ pub struct Entry<'e> {
     pub item: crate::command::Item<'e>,
 }
 
-/// What came of a merge.
+/// The result of a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merge {
     /// The incoming item is what the key has now.
     Taken,
-    /// What was here is as new or newer, or the incoming item is already expired, flushed or fenced off, or its version is from no
+    /// The stored item is as new or newer, or the incoming item is already expired, flushed or fenced off, or its version is from no
     /// clock.
     Kept {
         /// The version that the incoming item lost to: what is written to win must be newer.

@@ -1,4 +1,4 @@
-//! What follows from a table: who owns now, who will own next, and whose change it is.
+//! The layouts that follow from a table: the current owners, the next owners, and the node whose change it is.
 //!
 //! ```text
 //!   serving   normal + leaving, with their weights                       reads, coordinators
@@ -14,7 +14,7 @@ use super::pins::PinRecord;
 use super::table::{Record, State, Table, Written};
 use crate::placement::{Member, NodeId, Pin};
 
-/// What a node wants to become.
+/// The kind of change that a node requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ChangeKind {
     /// To own a share.
@@ -30,7 +30,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// What an operator calls it.
+    /// The name that operators see.
     pub fn name(self) -> &'static str {
         match self {
             Self::Join => "join",
@@ -58,7 +58,7 @@ pub struct Change {
 /// The layout that comes next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Who owns then, by id.
+    /// The owners after the change, by id.
     pub members: Vec<Member>,
     /// Copies of every item then.
     pub redundancy: u8,
@@ -69,13 +69,13 @@ pub struct Target {
 /// Both layouts of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layouts {
-    /// Who owns now, by id. Empty where nobody does.
+    /// The current owners, by id. Empty if there are none.
     pub serving: Vec<Member>,
-    /// Who owns next, where a change is under way.
+    /// The next owners, where a change is under way.
     pub target: Option<Target>,
 }
 
-/// What a record asks for.
+/// The change that a record requests.
 fn change_of(record: &Record) -> Option<Change> {
     let kind = match record.state {
         _ if !record.is_placed() => return None,
@@ -88,7 +88,7 @@ fn change_of(record: &Record) -> Option<Change> {
     Some(Change { node: record.id.clone(), kind, asked: record.asked, is_moving: record.is_moving })
 }
 
-/// What the ring's own record asks for.
+/// The change that the ring's own record requests.
 fn change_of_ring(table: &Table) -> Option<Change> {
     let ring = table.ring();
     let first = table.serving().next().filter(|_| ring.redundancy != ring.redundancy_next)?;

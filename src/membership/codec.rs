@@ -263,7 +263,7 @@ mod tests {
         }
     }
 
-    /// What lies in the folders of nodes that are upgraded.
+    /// Upgraded nodes have this format in their folders.
     #[test]
     fn the_version_before_can_be_read() {
         let now = table(&[record("a", State::Normal, NOW_MS)]);

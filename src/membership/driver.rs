@@ -1,4 +1,4 @@
-//! What a node writes next of itself: its way into the ring, its change, its way out.
+//! The next record that a node writes about itself: its way into the ring, its change, its way out.
 //!
 //! ```text
 //!   asked for --> first of the queue, and everybody shares that view: all write to both layouts --> moving
@@ -17,7 +17,7 @@ use super::table::{Record, Refusal, RingRecord, State, Table};
 use crate::placement::NodeId;
 use crate::time::Monotonic;
 
-/// What another node has reported, as the cores of this one have it.
+/// Another node's report, as the cores of this node have received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// It can be reached, or is not known to be away.
@@ -28,7 +28,7 @@ pub struct Report {
     pub is_whole: bool,
 }
 
-/// What has been reported to this node, or to one of its cores, under one view.
+/// The reports that this node, or one of its cores, has received under one view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reports {
     /// Stands for the view.
@@ -42,12 +42,12 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// What a node knows that is alone: all that there is.
+    /// The reports of a node that is alone: it has all the data.
     pub fn alone() -> Self {
         Self { is_whole: true, ..Self::default() }
     }
 
-    /// What all cores of a node know together; `None` where they do not share a view.
+    /// Combines the reports of all cores of a node; `None` where they do not share a view.
     pub fn of_cores(cores: impl IntoIterator<Item = Self>) -> Option<Self> {
         cores.into_iter().map(Some).reduce(|all, core| all?.and(core?)).flatten()
     }
@@ -92,7 +92,7 @@ pub fn next_record(table: &Table, me: &NodeId, reports: &Reports, now_ms: u64) -
         changes::queue(table).into_iter().next().filter(|head| head.node == *me && head.kind != ChangeKind::Redundancy)?;
     changes::layouts(table).target?;
     if !head.is_moving {
-        // What it has of an earlier try may be older than what was deleted since: nobody has told it.
+        // Its items from an earlier attempt may have been deleted since, and no node has sent it those deletes.
         let heard = !reports.has_leftovers && reports.all_say(table, me.as_str(), |word| word.shares_view);
         return heard.then(|| Record { is_moving: true, written, ..own.clone() });
     }
@@ -120,7 +120,7 @@ pub enum Block {
 }
 
 impl Block {
-    /// What an operator is told.
+    /// The explanation that operators see.
     pub fn sentence(self) -> &'static str {
         match self {
             Self::Away => "cannot be reached, and most of the ring must agree",
@@ -130,7 +130,7 @@ impl Block {
     }
 }
 
-/// Who holds up the change that this node drives, and why; nobody where it drives none. `reports` is what its cores know together.
+/// The nodes that block the change that this node drives, and why; empty if it drives none. `reports` combines those of its cores.
 pub fn blockers(table: &Table, me: &NodeId, reports: &Reports) -> Vec<(NodeId, Block)> {
     let Some(head) = changes::queue(table).into_iter().next().filter(|head| head.node == *me) else { return Vec::new() };
     let serving = table.serving().count();
@@ -266,19 +266,19 @@ impl Absence {
     }
 }
 
-/// What the time between two looks counts for at most, in milliseconds.
+/// Longest time between two checks that is counted, in milliseconds.
 const LOOK_MS_MAX: u64 = 1000;
 
-/// What a node is when it starts.
+/// The attributes of a node at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// Who it is.
+    /// The node's id.
     pub id: NodeId,
     /// Where it listens.
     pub address: String,
     /// Its share; 0 for a front node.
     pub weight: u32,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
     /// Above that of every earlier life, as far as it knows.
     pub incarnation: u64,
@@ -309,7 +309,7 @@ pub fn start_record(table: &Table, start: &Start, now_ms: u64) -> Record {
     match before {
         Some(before) if before.state.is_terminal() => Record { epoch: before.epoch + 1, ..fresh },
         Some(before) if before.state == State::Normal && before.is_front == is_front => {
-            // What it weighs is in the table: an option does not move data by itself.
+            // The table's weight stays: an option does not move data by itself.
             Record { written, address, incarnation: fresh.incarnation, is_moving: false, ..before.clone() }
         }
         Some(before) if before.state == State::Leaving => Record {
@@ -325,7 +325,7 @@ pub fn start_record(table: &Table, start: &Start, now_ms: u64) -> Record {
     }
 }
 
-/// What an operator may ask of a node.
+/// An operator's command to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Hand everything over and go.
@@ -614,7 +614,7 @@ mod tests {
         assert_eq!(of_b, of_c);
         assert!(table.put_ring(&of_b) && changes::queue(&table).is_empty());
         assert_eq!(table.ring().redundancy, 3);
-        // Who comes late with a step of before changes nothing; who asks later counts.
+        // A late step of an earlier change has no effect; a later request wins.
         assert!(!table.put_ring(&moving));
         table.ask_redundancy(1, NOW_MS);
         assert!(!table.put_ring(&of_b) && table.ring().redundancy_next == 1);

@@ -10,17 +10,17 @@ use super::codec::{self, Reader};
 use super::table::{Refusal, Table};
 use crate::placement::NodeId;
 
-/// What the file begins with.
+/// The first bytes of the file.
 const MAGIC: &[u8] = b"pbcache members 1\n";
 
-/// What the file says.
+/// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// Whose file it is.
     pub id: NodeId,
     /// Of the life that wrote it.
     pub incarnation: u64,
-    /// What was known then.
+    /// The member table at that time.
     pub table: Table,
 }
 
@@ -36,7 +36,7 @@ pub fn encode(saved: &Saved) -> Vec<u8> {
     output
 }
 
-/// What these bytes say.
+/// Decodes the bytes of a file.
 ///
 /// # Errors
 /// They are torn, or no such file; or what they say cannot be.

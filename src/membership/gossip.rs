@@ -77,7 +77,7 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
-/// What gossip wants done, or has found out.
+/// An action that gossip requests, or an event that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// A datagram for this address.
@@ -115,7 +115,7 @@ impl fmt::Display for Why {
     }
 }
 
-/// What gossip knows of a node.
+/// The reachability of a node, according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// It was heard, or somebody has heard it.
@@ -137,7 +137,7 @@ pub struct Contact {
     pub place: SocketAddr,
 }
 
-/// What stands for the id of a node in datagrams.
+/// The hash that identifies a node in datagrams.
 pub fn tag_of(id: &NodeId) -> u64 {
     xxh3_64(id.as_str().as_bytes())
 }
@@ -150,7 +150,7 @@ pub trait Gossip {
     fn handle_time(&mut self, now: Now);
     /// When `handle_time` is wanted.
     fn poll_timeout(&self) -> Monotonic;
-    /// What is to be done next.
+    /// The next action or event.
     fn poll_output(&mut self) -> Option<Output>;
     /// The table has these other nodes.
     fn know(&mut self, contacts: Vec<Contact>, now: Now);
@@ -159,11 +159,11 @@ pub trait Gossip {
     /// # Errors
     /// It is too large, or impossible: it does not spread this way.
     fn tell(&mut self, record: &Record, now: Now) -> Result<(), Refusal>;
-    /// What stands for the table.
+    /// Sets the digest of the table.
     fn set_digest(&mut self, digest: u64);
     /// This node goes: the others need not find out.
     fn leave(&mut self, now: Now);
-    /// What is known of a node.
+    /// The reachability of a node.
     fn reach(&self, tag: u64) -> Reach;
     /// For how long a node is down, or was not heard at all, in milliseconds; `None` for one that is there.
     fn gone_ms(&self, tag: u64, at: Monotonic) -> Option<u64>;
@@ -524,7 +524,7 @@ impl Gossip for Swim {
     }
 }
 
-/// What foca is told at its start; most of it cannot change later.
+/// The configuration that foca starts with; most of it cannot change later.
 fn config() -> Config {
     const MANY: NonZeroUsize = NonZeroUsize::new(3).unwrap();
     let every = |ms, num_members| Some(PeriodicParams { frequency: Duration::from_millis(ms), num_members });
@@ -545,7 +545,7 @@ fn config() -> Config {
     }
 }
 
-/// What foca wants done.
+/// The actions that foca has requested.
 #[derive(Default)]
 struct Pending {
     sends: Vec<(SocketAddr, Vec<u8>)>,
@@ -567,7 +567,7 @@ impl Runtime<Life> for Pending {
     }
 }
 
-/// What the parts that foca owns have met while it handled one datagram.
+/// The findings of the parts that foca owns, from handling one datagram.
 #[derive(Default)]
 struct Heard {
     fresh: Vec<Record>,

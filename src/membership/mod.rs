@@ -1,4 +1,4 @@
-//! Who is in the ring: a table that every node has, and what follows from it.
+//! The membership of the ring: a table that every node has, and the layouts that follow from it.
 //!
 //! ```text
 //!   table   one record a node, merged by a rule that gives the same whatever comes first     codec   its bytes, bounded

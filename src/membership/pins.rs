@@ -28,7 +28,7 @@ pub(super) const RECORDS_MAX: usize = 576;
 /// The names of a rule's nodes, with a byte between them. A record then has at most 920 bytes.
 pub(crate) const NAMES_BYTES_MAX: usize = 320;
 
-/// What a pin is about. Where two have a bucket in common, the lesser one counts.
+/// The keys that a pin covers. Where two have a bucket in common, the lesser one counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Scope {
@@ -48,13 +48,13 @@ pub struct Rule {
     pub(crate) is_only: bool,
 }
 
-/// What the table has of one scope.
+/// The table's record of one scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PinRecord {
     pub(crate) scope: Scope,
     /// The rule that serves.
     pub(crate) now: Option<Rule>,
-    /// What that is to become; equal to `now` where it is to stay.
+    /// The next rule; equal to `now` where it is to stay.
     pub(crate) next: Option<Rule>,
     /// The data moves for that.
     pub(crate) is_moving: bool,
@@ -225,7 +225,7 @@ impl Pins {
         self.records.values().map(|record| record.written).fold(self.era, Written::max)
     }
 
-    /// What no node can have written before `latest`, if there is any.
+    /// Names a defect that no node can have written before `latest`, if there is one.
     pub(super) fn impossible(&self, latest: Written) -> Option<&'static str> {
         let of = |record: &PinRecord| match () {
             () if !record.scope.is_possible() => Some("a pin of keys that no ring has"),

@@ -23,12 +23,12 @@ pub const SEAL_BYTES: usize = HEAD_BYTES + MAC_BYTES;
 /// How old, or how far ahead, a datagram may be by this node's clock, in milliseconds.
 pub const SENT_MS_MAX: u64 = 30_000;
 
-/// What a datagram carries.
+/// The kind of a datagram's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A message of the failure detector.
     Swim = 1,
-    /// What stands for a table.
+    /// The digest of a table.
     Digest = 2,
 }
 
@@ -94,7 +94,7 @@ impl Seal {
         packet
     }
 
-    /// What an envelope contains.
+    /// Verifies an envelope and returns its contents.
     ///
     /// # Errors
     /// Why it is not opened.

@@ -46,7 +46,7 @@ impl Written {
     }
 }
 
-/// What a node is in the ring.
+/// The state of a node in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
     /// It wants to come in, and owns nothing so far.
@@ -73,14 +73,14 @@ impl State {
     }
 }
 
-/// What the table has of one node. About 150 bytes on the wire.
+/// The table's record of one node. About 150 bytes on the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Who it is, for good.
+    /// The node's permanent id.
     pub id: NodeId,
     /// How often it has come in, from 1 on.
     pub epoch: u32,
-    /// What it is.
+    /// The node's state in the ring.
     pub state: State,
     /// The data moves for the change that is asked for.
     pub is_moving: bool,
@@ -93,11 +93,11 @@ pub struct Record {
     pub asked: Written,
     /// Its share, in proportion to the others'.
     pub weight: u32,
-    /// What its share is to become; equal to `weight` where it is to stay.
+    /// The next weight; equal to `weight` where it is to stay.
     pub weight_next: u32,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
-    /// What that is to become; equal to `zone` where it is to stay.
+    /// The next zone; equal to `zone` where it is to stay.
     pub zone_next: String,
     /// Where it listens: `HOST:PORT`.
     pub address: String,
@@ -106,7 +106,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// What decides between two records of one node. The bytes come last: equal stamps are two lives of one node, or a forgery.
+    /// The precedence between two records of one node. The bytes come last: equal stamps are two lives of one node, or a forgery.
     fn rank(&self) -> (u32, bool, Written) {
         (self.epoch, self.state.is_terminal(), self.written)
     }
@@ -129,7 +129,7 @@ impl Record {
         self.state == State::Removed && self.asked == self.written
     }
 
-    /// What an operator calls it.
+    /// The name of the state that operators see.
     pub fn state_name(&self) -> &'static str {
         match self.state {
             State::Joining if self.is_moving => "syncing",
@@ -142,10 +142,10 @@ impl Record {
         }
     }
 
-    /// What no node can have written.
+    /// Checks that a node can have written this record.
     ///
     /// # Errors
-    /// Names it.
+    /// No node can have written it; the refusal names the defect.
     pub fn check(&self, now_ms: u64) -> Result<(), Refusal> {
         let next = if self.zone_next == self.zone { "" } else { &self.zone_next };
         let texts = [self.id.as_str(), &self.zone, &self.address, next];
@@ -169,7 +169,7 @@ impl Record {
     }
 }
 
-/// What the table has of the ring as a whole.
+/// The table's record of the ring as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingRecord {
     /// Drawn when the ring was founded.
@@ -180,7 +180,7 @@ pub struct RingRecord {
     pub buckets: u32,
     /// Copies of every item.
     pub redundancy: u8,
-    /// What that is to become; equal to `redundancy` where it is to stay.
+    /// The next redundancy; equal to `redundancy` where it is to stay.
     pub redundancy_next: u8,
     /// The data moves for that.
     pub is_moving: bool,
@@ -199,7 +199,7 @@ impl RingRecord {
         Self { ring_id, name, buckets, redundancy, redundancy_next: redundancy, is_moving: false, written, pace: None, paced }
     }
 
-    /// What decides between two redundancies: who asked last, then how far it is. Any node may write the next step, for all write the same.
+    /// The precedence between two redundancies: the latest request, then its progress. Any node may write the next step, for all write the same.
     fn rank(&self) -> (Written, bool, bool, u8, u8) {
         let is_done = self.redundancy == self.redundancy_next;
         (self.written, is_done, self.is_moving, self.redundancy_next, self.redundancy)
@@ -280,17 +280,17 @@ impl Table {
         Self { ring, records: BTreeMap::new(), pins: Pins::default(), settings: Settings::default() }
     }
 
-    /// What it has of the ring.
+    /// The ring's record.
     pub fn ring(&self) -> &RingRecord {
         &self.ring
     }
 
-    /// What it has of the nodes, in the order of their ids.
+    /// The nodes' records, in the order of their ids.
     pub fn records(&self) -> impl DoubleEndedIterator<Item = &Record> + ExactSizeIterator {
         self.records.values()
     }
 
-    /// What it has of one node.
+    /// The record of one node.
     pub fn get(&self, id: &str) -> Option<&Record> {
         self.records.get(&NodeId::new(id).ok()?)
     }
@@ -442,7 +442,7 @@ impl Table {
         self.records().try_for_each(|record| record.check(now_ms))
     }
 
-    /// What the next record that this node writes is stamped with: above everything in the table.
+    /// The stamp for the next record that this node writes: above everything in the table.
     pub fn next_written(&self, now_ms: u64) -> Written {
         let of_ring = self.ring.written.max(self.ring.paced).max(self.pins.written()).max(self.settings.written());
         let greatest = self.records().map(|record| record.written).max().unwrap_or_default().max(of_ring);

@@ -84,7 +84,7 @@ pub struct Node {
     pub(crate) address: Option<std::net::SocketAddr>,
     /// Where it listens, as one text.
     pub listening: String,
-    /// What is said of the machine, unless it is not to be.
+    /// The hint about tuning the machine, unless it is suppressed.
     pub tuning_hint: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What happened to keys and connections, for those who watch.
+//! The events of keys and connections, for watchers.
 //!
 //! ```text
 //!   note --> | event | event | ... |  bounded; what finds no place is dropped and counted  --take--> who writes lines
@@ -62,7 +62,7 @@ impl Kinds {
     }
 }
 
-/// What a command came upon.
+/// The result of a command's lookup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lookup {
     /// No item.
@@ -76,7 +76,7 @@ pub enum Lookup {
     Expired,
 }
 
-/// What came of a store.
+/// The result of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
     /// The condition of add, replace, append or prepend did not hold.
@@ -106,19 +106,19 @@ pub enum CloseReason {
     Shutdown,
 }
 
-/// What happened.
+/// The kind of an event, with its details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
     /// A key was looked for.
     Get {
-        /// What was there.
+        /// The result of the lookup.
         found: Lookup,
         /// Length of its value.
         value_bytes: u32,
     },
     /// A value was sent to be stored.
     Store {
-        /// What came of it.
+        /// The result of the store.
         outcome: Stored,
         /// How it was to be stored.
         mode: StoreMode,
@@ -175,7 +175,7 @@ pub struct Event {
     pub at: Timestamp,
     /// Descriptor of the client's socket; 0 where the command came from another node.
     pub descriptor: i32,
-    /// What.
+    /// The kind of the event, with its details.
     pub what: What,
     key_start: u32,
     key_bytes: u16,

@@ -1,4 +1,4 @@
-//! What a core notes of its commands for those who asked for it: counters by prefix of the key, events for who watches.
+//! A core's records of its commands, kept on request: counters by key prefix, and events for watchers.
 //!
 //! ```text
 //!   command, reply --> is_on? --no--> nothing: one branch
@@ -31,7 +31,7 @@ use top::TopKeys;
 
 old_paths!(observe);
 
-/// What one core notes.
+/// The counters and events that one core records.
 #[derive(Debug, Default)]
 pub struct Observer {
     on: bool,
@@ -41,7 +41,7 @@ pub struct Observer {
     asks_writers: bool,
     /// Counters by prefix; they stay when counting is switched off.
     pub prefixes: Prefixes,
-    /// What happened, for who watches.
+    /// The events for watchers.
     pub events: Events,
     /// Keys that are asked for most.
     pub top: TopKeys,
@@ -53,7 +53,7 @@ pub struct Observer {
     pub(crate) frequencies: Option<Arc<Frequencies>>,
 }
 
-/// Who sent a command, as far as `watch` tells it.
+/// The sender of a command, as far as `watch` shows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     /// Descriptor of its socket; 0 where the command came from another node.
@@ -62,7 +62,7 @@ pub struct Client {
     pub meta: bool,
 }
 
-/// What a command is about to find.
+/// The state of an item just before a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ItemBefore {
     /// Whether there is an item.
@@ -229,7 +229,7 @@ fn ttl_s(exptime: Exptime, now: Timestamp) -> u32 {
     }
 }
 
-/// What commands on items make events of.
+/// The kinds of events that commands on items produce.
 const ABOUT_ITEMS: Kinds = Kinds::FETCHERS.with(Kinds::MUTATIONS).with(Kinds::DELETIONS);
 
 #[cfg(test)]

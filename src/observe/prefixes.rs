@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use crate::limits;
 
-/// What was done to the keys with one prefix.
+/// The counts of operations on the keys with one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Keys asked for.
@@ -102,7 +102,7 @@ impl Prefixes {
         self.table.len()
     }
 
-    /// What was done to keys whose prefix found no place, if anything.
+    /// The counts for keys whose prefix did not fit in the table, if there are any.
     pub fn others(&self) -> Option<Counts> {
         (self.others != Counts::default()).then_some(self.others)
     }

@@ -22,15 +22,15 @@ pub struct SlowRequest {
     pub unix_ms: u64,
     /// How long it took, in nanoseconds.
     pub took_ns: u64,
-    /// What it was; of a turn, what most of its commands were. `None` for a turn without commands of clients.
+    /// The kind of request; for a loop iteration, its most frequent kind of command, or `None` if it had no commands of clients.
     pub kind: Option<Kind>,
     /// Commands that took so long together.
     pub commands: u32,
-    /// What is known of one that waited for another core or node.
+    /// The details of a request that waited for another core or node.
     pub waited: Option<Waited>,
 }
 
-/// Who waited for what.
+/// The client that waited, and the key that it waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waited {
     /// Socket of the client.

@@ -5,7 +5,7 @@
 //!                                                                            with its count: what it may have had is its error
 //! ```
 //!
-//! What is asked for in more than one of 64 samples is always among them, and is counted too high by its error at most. Counts are halved
+//! A key that occurs in more than one of 64 samples is always among them, and is counted too high by its error at most. Counts are halved
 //! each minute: a key that nobody asks for any more is overtaken. Of the long keys that only Redis clients have, the beginning is kept: those
 //! with the same one and the same length are counted together.
 //!

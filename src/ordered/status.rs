@@ -1,4 +1,4 @@
-//! What one node knows of the groups, for operators and for the ring's changes.
+//! One node's status of the groups, for operators and for the ring's changes.
 //!
 //! Nodes of different releases exchange these types as JSON: a field keeps its name.
 //!

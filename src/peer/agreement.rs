@@ -153,7 +153,7 @@ impl Persistence {
     }
 }
 
-/// What this node can do, as it tells others.
+/// The capabilities that this node announces to others.
 #[derive(Clone, Debug)]
 pub struct Offer {
     /// The version of the program.
@@ -347,7 +347,7 @@ impl<'a> PeerOffer<'a> {
     }
 }
 
-/// What holds between this node and one life of another one.
+/// The terms that this node has negotiated with one incarnation of another node.
 #[derive(Debug)]
 pub struct Agreement {
     protocol: u16,

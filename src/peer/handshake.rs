@@ -30,7 +30,7 @@ use crate::limits::PEER_HANDSHAKE_BYTES_MAX;
 pub use super::agreement::PROTOCOL;
 pub use super::agreement::identity::{Identity, NONCE_BYTES};
 
-/// What a peer sends first. No memcached client begins like this: its first byte is neither text nor binary.
+/// The first bytes that a peer sends. No memcached client begins like this: its first byte is neither text nor binary.
 pub const MAGIC: [u8; 8] = [0xb5, b'p', b'b', b'c', b'a', b'c', b'h', b'e'];
 
 /// Leaves 96 random bits to a nonce. One handshake in 2^32 of an older node has it by chance, fails, and is made again.
@@ -39,10 +39,10 @@ const MAC_BYTES: usize = 32;
 const OK: u8 = 1;
 const NO: u8 = 0;
 
-/// What a side needs of its own.
+/// The local inputs of a handshake.
 #[derive(Clone, Debug)]
 pub struct Local {
-    /// Who this is.
+    /// This side's identity.
     pub identity: Identity,
     /// Derived from the secret, if there is one.
     pub key: Option<[u8; 32]>,

@@ -32,7 +32,7 @@ pub struct Stream {
     stage: Stage,
     decoder: Decoder,
     agreement: Option<Arc<Agreement>>,
-    /// What is to be sent.
+    /// The bytes to send.
     pub output: Buffer,
     /// The last frame of `output`, if replies may be added.
     pub(crate) replies: OpenReplies,
@@ -87,7 +87,7 @@ impl Stream {
         self.stage = Stage::Calling(Box::new(Connecting::offering(local, Some(offer), &mut self.output.bytes)));
     }
 
-    /// What holds between the two nodes, once the handshake of a side with an offer is over.
+    /// The terms negotiated between the two nodes, once the handshake of a side with an offer is over.
     pub fn agreement(&self) -> Option<&Arc<Agreement>> {
         self.agreement.as_ref()
     }
@@ -131,7 +131,7 @@ impl Stream {
         awaited.is_hopeless
     }
 
-    /// What has come behind the handshake, for a connection that carries no frames.
+    /// Takes the bytes that arrived after the handshake, for a connection that carries no frames.
     pub(crate) fn take_pending(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.decoder.pending)
     }
@@ -172,7 +172,7 @@ impl Stream {
     /// took no more.
     ///
     /// # Errors
-    /// What came is no frame, or `handle` could not read it.
+    /// The received bytes are not a frame, or `handle` could not read the frame.
     pub fn frames(
         &mut self,
         fresh: &[u8],

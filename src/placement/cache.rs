@@ -71,7 +71,7 @@ impl OwnersCache {
         }
     }
 
-    /// What [`Ring::owners_of`] says. The first question after a change of view clears the places.
+    /// Caches the result of [`Ring::owners_of`]. The first lookup after a change of view clears the slots.
     #[inline]
     pub fn owners_of(&mut self, ring: &Ring, bucket: u32) -> Owners {
         if ring.members().len() <= COMPUTED_MEMBERS_MAX {

@@ -9,7 +9,7 @@
 //!   unit of transfer: partition = floor(bucket * 4096 / buckets)
 //! ```
 //!
-//! What follows from the table being the only input: two nodes with equal tables agree without talking, in whatever order they
+//! The table is the only input, so two nodes with equal tables agree without talking, in whatever order they
 //! heard of changes. When a member comes or goes or changes weight, only the buckets that it wins or loses change hands, and they come
 //! from or go to the others in proportion to weight. A node that is merely away changes nothing here.
 //!
@@ -81,7 +81,7 @@ pub struct Layout {
 /// A node as far as placement knows it. Its address is no part of it: a node that moves keeps its buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Who it is, for good.
+    /// The member's permanent id.
     pub id: NodeId,
     /// Its share of the buckets in proportion to the others': up to [`WEIGHT_MAX`]. Only ratios matter. A member with 0 owns
     /// nothing that is not assigned to it, and comes last in every ranking.
@@ -147,7 +147,7 @@ pub enum RingError {
 pub struct Ring {
     /// Sorted by id.
     members: Box<[Member]>,
-    /// What the ranking needs of each member, by zone.
+    /// The ranking's data for each member, by zone.
     nodes: Box<[Node]>,
     /// Where in `nodes` each zone ends.
     zone_ends: Box<[u16]>,

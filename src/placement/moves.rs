@@ -1,4 +1,4 @@
-//! What changes hands between two rings, partition by partition.
+//! The buckets that change owners between two rings, partition by partition.
 //!
 //! ```text
 //!   old owners   a  b          losers  a        sends the bucket, or drops it when the winners have it

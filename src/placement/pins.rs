@@ -23,7 +23,7 @@ const VIEW_LABEL: &[u8] = b"pbcache pins 1";
 pub struct Pin {
     /// First to last bucket of each range. Buckets that the ring does not have are passed over.
     pub buckets: Vec<RangeInclusive<u32>>,
-    /// Who holds them.
+    /// The nodes that hold them.
     pub holders: Holders,
     /// The preference list ends behind the holders. If none of them is a member, the buckets have no owner.
     pub is_only: bool,

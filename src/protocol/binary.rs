@@ -31,7 +31,7 @@ use crate::time::Exptime;
 /// First byte of every binary request.
 pub const REQUEST_MAGIC: u8 = 0x80;
 
-/// What a binary reply must remember of its request.
+/// The fields of a request that its binary reply needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// The opcode of the request.
@@ -66,7 +66,7 @@ struct Header {
     cas: u64,
 }
 
-/// What an opcode asks for, quiet or not.
+/// The operation of an opcode, quiet or not.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Read,
@@ -126,7 +126,7 @@ fn step_packet<'a>(session: &mut Session, bytes: &[u8; HEADER_BYTES], input: &'a
             administer(session, input, &header, operation)
         }
         _ => {
-            // What follows the key of a touch means nothing.
+            // The bytes after the key of a touch are ignored.
             session.swallow((header.total_bytes + HEADER_BYTES - head_bytes) as u64, Resume::Binary);
             command(session, input, &header, operation, Value::EMPTY, head_bytes)
         }
@@ -457,7 +457,7 @@ fn header(
     bytes
 }
 
-/// What an unmet condition is called: Add and Replace tell which state they found.
+/// The status for an unmet condition: Add and Replace tell which state they found.
 fn not_stored(opcode: u8) -> (u16, &'static str) {
     match operation(opcode) {
         Operation::Store(StoreMode::Add) => EXISTS,

@@ -31,7 +31,7 @@ use crate::limits::{INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, META_OPAQUE_BYTES_MAX
 use crate::resp::errors;
 use crate::time::Exptime;
 
-/// What a meta reply must remember of its request beside the flag words.
+/// The fields of a request that its meta reply needs beside the flag words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     name: Name,

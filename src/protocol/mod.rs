@@ -48,10 +48,10 @@ pub mod text;
 
 old_paths!(protocol);
 
-/// What `version` answers: the memcached release whose behaviour is offered. Clients compare it (Dalli wants 1.6 or later).
+/// The reply to `version`: the memcached release whose behaviour is offered. Clients compare it (Dalli wants 1.6 or later).
 pub const VERSION: &str = "1.6.45";
 
-/// What a session must know of the node.
+/// The node's options that a session needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// `--max_item_size`: largest item (key, value and about 50 bytes of header), in bytes.
@@ -66,7 +66,7 @@ pub struct Options {
     pub cas_disabled: bool,
     /// `--databases`: how many Redis clients may choose from.
     pub databases: u8,
-    /// What their numbers stand for.
+    /// The databases that their numbers stand for.
     pub numbers: &'static Databases,
     /// Commands of Redis clients beyond those that other doors have too.
     pub registry: &'static Registry,
@@ -123,7 +123,7 @@ pub struct Session {
     pub(crate) is_inside: bool,
 }
 
-/// Who a client says that it is.
+/// The name and the password that a client presents.
 #[derive(Clone, Copy)]
 pub(crate) struct Credentials<'a> {
     /// `None` for whoever has the password.
@@ -180,12 +180,12 @@ enum Resume {
     Resp(resp::Conversation),
 }
 
-/// What the front of the input is.
+/// The result of parsing the front of the input.
 #[derive(Debug)]
 pub enum Step<'a> {
     /// A command on a key, for the shard.
     Command {
-        /// What to do.
+        /// The command.
         command: Command<'a>,
         /// How to write its reply.
         framing: Framing<'a>,
@@ -194,7 +194,7 @@ pub enum Step<'a> {
     },
     /// A request to the node.
     Control {
-        /// What is asked.
+        /// The request.
         control: Control<'a>,
         /// How to write its reply.
         framing: Framing<'a>,
@@ -591,7 +591,7 @@ impl Session {
         self.last.name(self.options.registry)
     }
 
-    /// What others are told of a conversation in RESP; `None` of any other.
+    /// The state of a RESP connection that other clients see; `None` for any other protocol.
     pub fn told(&self) -> Option<resp::Told> {
         let told = |told: resp::Told| resp::Told { database: self.options.numbers.number_of(told.database), ..told };
         self.is_resp().then(|| told(self.conversation().told()))
@@ -623,7 +623,7 @@ impl Session {
         }
     }
 
-    /// What the session was told of the node.
+    /// The node's options that the session was given.
     pub fn options(&self) -> Options {
         self.options
     }

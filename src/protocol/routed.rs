@@ -86,7 +86,7 @@ pub fn spell<'a>(
     Ok((Command { key, verb, value: Value::Bytes(buffer) }, Framing { head: framing.head, words }))
 }
 
-/// What the reply to a call comes to.
+/// The outcome of a call, from its reply.
 pub(super) enum Outcome<'a> {
     /// An answer in RESP3.
     Whole(&'a [u8]),

@@ -30,7 +30,7 @@ use crate::limits::{INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, LINE_BYTES_MAX, MULTI
 use crate::resp::errors;
 use crate::time::Exptime;
 
-/// What a text reply must remember of its request.
+/// The fields of a request that its text reply needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// How a read shows its item.
@@ -78,7 +78,7 @@ pub struct Keys {
     touch: Option<Exptime>,
 }
 
-/// What ends every line that is written, and every value that is read.
+/// The terminator of every line that is written, and of every value that is read.
 pub(super) const LINE_END: &[u8] = b"\r\n";
 
 /// One step from the front of the input, between two commands.

@@ -1,4 +1,4 @@
-//! What the conversations of one core work with: its shard, its mesh, the time of the turn, the way to the control plane.
+//! The state that the connections of one core share: its shard, its mesh, the iteration's time, the way to the control plane.
 //!
 //! Lives here: the context of a core. Not here: its queues to other cores (`mesh`), one client's conversation (`connection`), I/O
 //! (`io::event_loop`, `io::fallback`).
@@ -36,7 +36,7 @@ use crate::time::{Monotonic, Timestamp};
 
 old_paths!(runtime::context);
 
-/// What one core's conversations share.
+/// The state that one core's connections share.
 pub struct Context {
     /// The core's items and counters.
     pub shard: Shard,
@@ -64,13 +64,13 @@ pub struct Context {
     pub sampled_ns: u64,
     /// How to speak with other nodes; `None` on a lone node.
     pub peer_setup: Option<Arc<PeerSetup>>,
-    /// What new sessions are told.
+    /// The options of new sessions.
     pub protocol: protocol::Options,
     /// Requests to the control plane.
     pub control: Sender<ControlRequest>,
     /// Commands that concern several cores, to a thread of their own.
     pub together: Sender<ControlRequest>,
-    /// What concerns channels, to a thread of its own.
+    /// Sends pub/sub requests to their own thread.
     pub channels: Sender<ControlRequest>,
     /// Questions about the ring, to its own thread; `None` where the ring is an explicit list, or none is possible.
     pub members: Option<Sender<MembersRequest>>,
@@ -220,7 +220,7 @@ impl Context {
         }
         match request.strip_prefix(b"*").map(|rest| memchr::memchr(b'\n', rest).map_or(&b""[..], |end| &rest[end + 1..])) {
             Some(words) => {
-                // What is behind it is not its own.
+                // The bytes after the last argument belong to other requests.
                 let count = parse_count(request);
                 let (mut end, mut left) = (words, count);
                 while left > 0

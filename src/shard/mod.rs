@@ -1,4 +1,4 @@
-//! What one core owns: its part of the ring, its items, its counters. Pure: no I/O, no clock.
+//! The state that one core owns: its part of the ring, its items, its counters. Pure: no I/O, no clock.
 //!
 //! ```text
 //!   command --> route --+-- Here     -> execute -> Reply (counted)
@@ -37,9 +37,9 @@ pub struct Shard {
     pub id: ShardId,
     /// The items.
     pub engine: Engine,
-    /// What happened since the start.
+    /// The counters since the start.
     pub counters: Counters,
-    /// What is noted of the commands for who asked for it.
+    /// Records commands for the clients that have asked to observe them.
     pub observer: Observer,
     /// Which core owns which key.
     pub routes: Routes,
@@ -103,7 +103,7 @@ impl Shard {
     }
 }
 
-/// What an observed command is about to find.
+/// The state of the item just before an observed command.
 #[cold]
 fn glance(engine: &mut Engine, observer: &Observer, command: &Command<'_>, client: Client, now: Timestamp) -> ItemBefore {
     engine.set_writer(client.descriptor);

@@ -1,4 +1,4 @@
-//! What a key has, on its way to where a command on several keys is run, and back. No client can ask for these.
+//! The transfer of a key's value to the place where a command on several keys runs, and back. No client can ask for these.
 //!
 //! ```text
 //!   pass|take key                      -> | version 8 | end 8 | client flags 4 | kind 1 | value |, or null; `$-2` for an unknown key
@@ -111,7 +111,7 @@ fn head(version: u64, deadline: u64, client_flags: u32, kind: Kind) -> [u8; HEAD
     head
 }
 
-/// What `pass|take` has shown, and its version. `None` for bytes that are no such thing.
+/// Decodes the value that `pass|take` has returned, and its version. `None` for bytes in another format.
 pub fn read(bytes: &[u8]) -> Option<(images::Value, u64)> {
     let (head, value) = bytes.split_first_chunk::<HEAD_BYTES>()?;
     let number = |at: usize| u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7].map(|index| head[at + index]));

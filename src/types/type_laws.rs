@@ -1,4 +1,4 @@
-//! What every type keeps to, to be tried on one: a kit for tests, of built-in types and of those that other programs add.
+//! The invariants of every type: a test kit for built-in types and for those that other programs add.
 //!
 //! ```text
 //!   random commands --+--> keys as the commands leave them          --> answer --+
@@ -106,7 +106,7 @@ fn is_right(registry: &Registry, kind: Kind, bytes: &[u8]) -> bool {
     registry.type_of(kind).is_some_and(|row| (row.check)(bytes))
 }
 
-/// What the laws have met: a test should say what it expects, lest it try nothing.
+/// The cases that the checks have covered: a test should assert them, or it may test nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Met {
     /// Commands that were answered, and not refused.
@@ -129,7 +129,7 @@ pub fn check(registry: &Registry, seed: u64, commands: usize, mut command: impl 
         let words = command(&mut random);
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         anew.pack();
-        // What is random in commands is to be the same in both.
+        // Commands must draw the same random numbers in both.
         (plain.random, anew.random) = (random, random);
         let answers = [plain.run(&words), anew.run(&words)];
         let text = || words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ");

@@ -106,7 +106,7 @@ impl Default for Accepts {
     }
 }
 
-/// What an upstream has for a key.
+/// An upstream's result for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loaded {
@@ -229,7 +229,7 @@ impl From<&Change<'_>> for OwnedChange {
     }
 }
 
-/// What an upstream did with a change.
+/// An upstream's result for a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Written {

@@ -51,7 +51,7 @@ pub(crate) struct Rule {
     pub probe: Option<Vec<u8>>,
 }
 
-/// What a client gets when a load fails.
+/// The reply that a client gets when a load fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenAway {
     Miss,

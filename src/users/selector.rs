@@ -153,7 +153,7 @@ impl Selector {
     /// Applies one rule.
     ///
     /// # Errors
-    /// What is wrong with it, in the words of Redis.
+    /// The rule is invalid; the message is that of Redis.
     pub fn apply(&mut self, rule: &[u8], catalog: &Catalog) -> Result<(), &'static str> {
         match rule.to_ascii_lowercase().as_slice() {
             name @ (b"allkeys" | b"~*" | b"resetkeys") => (self.keys, self.has_all_keys) = (Vec::new(), name != b"resetkeys"),

@@ -530,7 +530,7 @@ impl Arena {
         self.wanted_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
-    /// What is asked for and not yet given, in bytes.
+    /// The memory that is requested and not yet granted, in bytes.
     pub fn wanted_bytes(&self) -> usize {
         self.wanted_bytes.load(Ordering::Relaxed)
     }
@@ -544,7 +544,7 @@ impl Arena {
 
 /// Most memory of a node that lies in segments, in bytes: a slot of the index reaches no further. Memory beyond serves long values only.
 pub(crate) const SEGMENTS_BYTES_MAX: usize = 256 << 30;
-/// What free units may keep resident beyond the limit: one part in so many of it, and at most so many bytes.
+/// The memory that free units may keep resident beyond the limit: one part in so many of it, and at most so many bytes.
 const SLACK_PART: usize = 32;
 const SLACK_BYTES_MAX: usize = 4 << 20;
 /// Least limit at which pages are touched ahead, in bytes: from here on the slack is whole.

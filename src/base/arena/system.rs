@@ -1,4 +1,4 @@
-//! What the operating system does for the arena: mappings, advice about them, and prefetching.
+//! The arena's calls to the operating system: mappings, advice about them, and prefetching.
 //!
 //! Lives here: the calls. Not here: what a mapping is used for (`pool`, `lines`).
 //! Unsafe lives here: system calls and a hint to the processor.

@@ -359,7 +359,7 @@ fn store_pinned(place: u8, name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
     buffer.try_extend_from_slice(&pins::head(place, name)).and_then(|()| buffer.try_extend_from_slice(name)).ok()
 }
 
-/// What a Redis client is told of a name that no key can have.
+/// The error that a Redis client gets for a name that no key can have.
 pub const NAME_REFUSED: &str = "ERR a key has 2048 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
 pub const TOGETHER: u8 = 128;
@@ -372,7 +372,7 @@ const _: () = assert!(RESP_KEY_BYTES_MAX + pins::HEAD_BYTES <= ITEM_KEY_BYTES_MA
 /// The numbers of `Encoding::Database` for base64 text in the pinned databases: a public enum cannot get a variant.
 const BASE64_FIRST: u8 = 241;
 const BASE64_LAST: u8 = BASE64_FIRST + pins::NUMBER_MAX - 1;
-/// What the place of a database is added to where it travels.
+/// The offset that is added to a database id on the wire.
 const DATABASES_BYTE: u8 = 16;
 const _: () = assert!(TOGETHER as usize + DATABASES_MAX as usize + DATABASES_BYTE as usize <= 256 && DATABASES_MAX < b'{');
 

@@ -59,7 +59,7 @@ pub(crate) struct Task {
     words: Vec<Box<[u8]>>,
 }
 
-/// What a thread has made of a task.
+/// The result of a task on a thread.
 #[allow(clippy::large_enum_variant, reason = "nearly all are `Ran`")]
 pub(super) enum Finished {
     /// On a copy with this stamp.

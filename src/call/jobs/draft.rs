@@ -100,7 +100,7 @@ impl Keys for Draft<'_> {
     }
 }
 
-/// What a job has written.
+/// The writes of a job.
 pub(super) struct Writes(Images);
 
 impl Writes {
@@ -181,7 +181,7 @@ fn copy_of(stored: &Stored<'_>, registry: &Registry) -> Value {
     Value { kind, form, deadline, client_flags, version }
 }
 
-/// What a database puts in front of a name, at most.
+/// Longest prefix that a database puts in front of a name, in bytes.
 const PREFIX_BYTES_MAX: usize = 8;
 const ROOM_TRIES_MAX: usize = 64;
 const IN_PART: Fault = Fault::Line(errors::JOB_IN_PART);

@@ -1,4 +1,4 @@
-//! What the function of a job can do.
+//! The interface that the function of a job works with.
 //!
 //! Lives here: [`Job`], and which commands and keys it may use. Not here: where its writes wait (`draft`), its course (`commands`).
 
@@ -72,7 +72,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// What a function that has succeeded leaves.
+/// The result of a function that has succeeded.
 pub(super) struct Outcome {
     pub writes: Writes,
     pub events: Vec<Event>,

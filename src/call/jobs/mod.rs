@@ -150,7 +150,7 @@ struct Entry {
     counts: Counts,
 }
 
-/// What has become of the runs of one job.
+/// The statistics of the runs of one job.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     runs: AtomicU64,

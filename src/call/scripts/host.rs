@@ -1,4 +1,4 @@
-//! What a script needs of the place where it runs.
+//! The services that a script needs from its host.
 //!
 //! ```text
 //!   redis.call --+-- a command on keys     --> Host::forward, else Host::execute --> Keys

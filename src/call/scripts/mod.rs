@@ -310,7 +310,7 @@ impl Known {
     }
 }
 
-/// What a thread has found, by the hash of the text or SHA that it was asked for.
+/// A thread's cache of scripts, by the hash of the requested text or SHA.
 #[derive(Default)]
 struct Found {
     /// The address of the table, and its generation.

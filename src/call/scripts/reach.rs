@@ -20,7 +20,7 @@ use super::tokens::tokens;
 use crate::call::movable::Movable;
 use crate::call::{KeyWords, Registry, Spec, flag};
 
-/// What a script may touch, from the narrowest to the widest.
+/// The scope that a script may access, from the narrowest to the widest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reach {
     /// Only the keys in `KEYS`.
@@ -169,7 +169,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// What the token at this place says of the whole script.
+    /// The reach that the token at this index implies for the whole script.
     fn reach_at(&self, at: usize) -> Reach {
         let is_harmless = match (&self.tokens[..at], self.from(at)) {
             ([.., Mark(b"(" | b"{")] | [.., Name(_), Mark(b",")], [Text(name), ..]) if self.is_passed_as_command(at, name) => {

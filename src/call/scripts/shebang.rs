@@ -4,7 +4,7 @@
 
 use crate::call::Fault;
 
-/// What a script declares. The flags about replicas and slots are accepted and mean nothing here.
+/// The flags that a script declares. Those about replicas and slots are accepted and mean nothing here.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Flags {
     /// It has the line. Then a full memory refuses it as a whole, before it begins.

@@ -10,7 +10,7 @@ pub(super) enum Token<'a> {
     Name(&'a [u8]),
     /// A keyword, an operator or a bracket.
     Mark(&'a [u8]),
-    /// What stands between the quotes, escapes as they are.
+    /// The text between the quotes, with its escapes undecoded.
     Text(&'a [u8]),
     Number,
 }
@@ -56,7 +56,7 @@ fn first(text: &[u8]) -> Option<(Option<Token<'_>>, usize)> {
     })
 }
 
-/// What stands in `[==[ ]==]` at the start of a text, and the length with the brackets.
+/// The contents of `[==[ ]==]` at the start of a text, and the length with the brackets.
 fn long_text(text: &[u8]) -> Option<(&[u8], usize)> {
     let level = text.strip_prefix(b"[")?.iter().take_while(|byte| **byte == b'=').count();
     let inner = text[1 + level..].strip_prefix(b"[")?;

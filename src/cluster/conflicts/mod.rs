@@ -59,7 +59,7 @@ pub(super) use self::restored::on_restored;
 pub(super) use self::runs::on_runs_answer;
 pub(super) use self::upgrades::is_last_holder;
 
-/// What one core knows of splits.
+/// One core's state for network splits.
 #[derive(Default)]
 pub(super) struct Splits {
     pub report: Arc<Conflicts>,

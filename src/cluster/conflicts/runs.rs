@@ -29,7 +29,7 @@ pub(super) struct Run {
     pub last: Written,
 }
 
-/// What a write has left.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Written {
     pub version: Version,

@@ -1,4 +1,4 @@
-//! What a change of the ring gives to a node: who brings which of it, and how far that is.
+//! The data that a change of the ring assigns to a node: the sender of each part, and the progress.
 //!
 //! ```text
 //!   base: the layout under which the node had all       now, or next:          it is brought:
@@ -66,7 +66,7 @@ impl TransferFigures {
     }
 }
 
-/// What a change of the ring gives to a node.
+/// The transfer of the data that a change of the ring assigns to a node.
 #[derive(Debug)]
 pub(super) struct Filling {
     /// The view under which it had all that it was to own.
@@ -168,7 +168,7 @@ impl Filling {
                 }
                 takes_over |= self.lost.contains(&owner);
             }
-            // Who stands in for all of them.
+            // This node stands in for all of the owners.
             true
         };
         // Two owners that go by different layouts would each leave it to the other.
@@ -178,7 +178,7 @@ impl Filling {
     }
 }
 
-/// What the end of a walk means.
+/// The outcome of a walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Walked {
     /// Some partitions are to be sent again, or it was not for a change of the ring.

@@ -1,4 +1,4 @@
-//! What other nodes lack and this core has for them: hints by key, dirty bits by partition, and the account of both.
+//! The writes that other nodes lack and this core keeps for them: hints by key, dirty bits by partition, and the account of both.
 //!
 //! ```text
 //!   hint:   (owner, key) -> version, since when                  the item itself lies in the engine, readable, no second value
@@ -38,12 +38,12 @@ pub const PURGED: Version = Version::from_bits(1);
 /// The node has lost its memory.
 pub const ALL: Version = Version::from_bits(2);
 
-/// What a hint takes: its key stands in the table and in the queue.
+/// The memory of a hint: its key stands in the table and in the queue.
 fn bytes_of(key: &[u8]) -> usize {
     HINT_BYTES + 2 * key.len()
 }
 
-/// What became of hints. Counts since start.
+/// The statistics of hints. Counts since start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Account {
     /// Hints taken.
@@ -157,7 +157,7 @@ pub struct Backlog {
     degraded: BTreeSet<u32>,
     /// Items evicted here before the first of its dirty partitions was marked: if no more were since, all of them is still here.
     pub evicted_before: u64,
-    /// What happened; `pending` is counted when asked.
+    /// The statistics; `pending` is counted when asked.
     account: Account,
     tail: Tail,
     /// The owner has a disk. Its hints outlast the window: a dirty partition may cost it items that no other node has.
@@ -166,7 +166,7 @@ pub struct Backlog {
     changes: Option<Subjects>,
 }
 
-/// What one core keeps for others.
+/// The hints and dirty partitions that one core keeps for other nodes.
 #[derive(Debug)]
 pub struct Hints {
     targets: Vec<Backlog>,
@@ -201,7 +201,7 @@ impl Hints {
         *target = Backlog { account, changes, ..Backlog::default() };
     }
 
-    /// What is kept for one owner.
+    /// The backlog of one owner.
     pub fn target(&self, node: PeerId) -> &Backlog {
         &self.targets[node.index()]
     }
@@ -222,7 +222,7 @@ impl Hints {
         target.account.created += 1;
         if let Some(hint) = target.hints.get_mut(key) {
             target.account.superseded += 1;
-            // What is under way is older: it must be sent once more. The window goes on from the first.
+            // The version in flight is older: the key must be sent once more. The window still counts from the first hint.
             let is_newer = version > hint.version;
             hint.version = hint.version.max(version);
             if std::mem::take(&mut hint.sent) {
@@ -352,7 +352,7 @@ impl Hints {
         target.announced = end;
     }
 
-    /// What the owner was told is lost, or may be.
+    /// Forgets which missing keys were announced to the owner: the announcement is lost, or may be.
     pub fn forget_missing(&mut self, node: PeerId) {
         self.targets[node.index()].forget_announced();
     }
@@ -368,7 +368,7 @@ impl Hints {
         self.targets[node.index()].hints.get(key).copied()
     }
 
-    /// What was sent could not be delivered: it waits again.
+    /// Queues a hint again that was sent and could not be delivered.
     pub fn requeue(&mut self, node: PeerId, key: &[u8]) {
         let target = &mut self.targets[node.index()];
         if let Some(hint) = target.hints.get_mut(key)
@@ -423,7 +423,7 @@ impl Hints {
         self.targets.iter_mut().filter(|target| target.dirty_count == 0).for_each(|target| target.evicted_before = evicted);
     }
 
-    /// What was marked of a partition has been sent, as it stood at `version`.
+    /// Notes that the marked items of a partition have been sent, as they stood at `version`.
     pub fn clean(&mut self, node: PeerId, partition: u32, version: Version) {
         let target = &mut self.targets[node.index()];
         if let Some(mark) = target.dirty.get_mut(partition as usize)
@@ -555,7 +555,7 @@ impl Backlog {
         self.hints.len()
     }
 
-    /// What happened, and what waits.
+    /// The statistics, with the number of pending hints.
     pub fn account(&self) -> Account {
         Account { pending: self.hints.len() as u64, ..self.account }
     }

@@ -1,4 +1,4 @@
-//! What others lacked goes to them when they are back: hints one by one, dirty partitions whole.
+//! Hinted handoff sends other nodes the writes that they missed, when they are back: hints one by one, dirty partitions whole.
 //!
 //! ```text
 //!   owner is there --> keys that are missing there: only these may be stale there, and it fetches them when it is asked
@@ -183,7 +183,7 @@ impl IndexMut<PeerId> for Handoffs {
     }
 }
 
-/// What is under way to one node.
+/// The state of the handoff to one node.
 #[derive(Debug, Default)]
 pub struct Handoff {
     window: Window,
@@ -194,7 +194,7 @@ pub struct Handoff {
     refill: Refill,
     /// Copies of what it owns next, under way to it.
     copies: u32,
-    /// What the last change of the ring that gave it something gives to it.
+    /// The transfer for the last change of the ring that assigned data to the node.
     filling: Option<Filling>,
     /// How far that is, or what else was last brought to it.
     figures: TransferFigures,
@@ -224,7 +224,7 @@ struct Pace {
 struct Lost {
     node: PeerId,
     since: Monotonic,
-    /// Who did not have everything then.
+    /// The nodes that lacked data at that time.
     lacking: Vec<PeerId>,
 }
 
@@ -447,7 +447,7 @@ pub(super) fn on_gain(turn: &mut Turn<'_>, node: PeerId, before: &Arc<View>) {
     let filling = unfinished.map_or_else(|| Filling::new(before.clone()), |filling| filling.renewed(before));
     let has_any = mark_all(turn, node, GAINED);
     turn.cluster.handoffs[node].filling = has_any.then_some(filling);
-    // What others lack that had it, this core may be the only one to have: it brings that to the new owner too.
+    // This core may be the only one with items that earlier owners lack: it sends those to the new owner too.
     for other in turn.cluster.links.everyone().iter().copied().filter(|&other| other != node) {
         turn.cluster.hints.mark_as(node, other, PURGED);
     }
@@ -755,7 +755,7 @@ pub(super) fn on_begin_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32
     }
 }
 
-/// What was under way to a node is lost.
+/// Resets the handoff to a node: the items in flight are lost.
 fn break_off(turn: &mut Turn<'_>, node: PeerId) {
     let handoff = &mut turn.cluster.handoffs[node];
     handoff.window.reset();

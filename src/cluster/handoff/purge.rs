@@ -57,7 +57,7 @@ pub struct Purges {
     has_leftovers: bool,
 }
 
-/// What one walk purges, and who waits for it.
+/// The items that one walk purges, and the requests that wait for it.
 #[derive(Debug, Default)]
 struct Purge {
     /// By partition: 0 for nothing to purge, else 1 + the version up to which its evictable items are stale. Empty for no partition.
@@ -116,7 +116,7 @@ impl Purges {
         self.unowned_cursor = None;
     }
 
-    /// What this node does not own any more stays for a while: others may still take it for an owner, or need what only it has.
+    /// Keeps the items that this node no longer owns for a while: other nodes may still take it for an owner, or need items that only it has.
     pub(super) fn keep_unowned(&mut self, until: Monotonic) {
         self.kept_until = until;
     }
@@ -210,7 +210,7 @@ pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
     let (owners, pending) = (turn.owners(bucket), view.pending(bucket));
     let mine = !turn.cluster.handoffs.purges.has_leftovers
         && (owners.is_empty() || owners.contains(&view.me) || pending.contains(&view.me));
-    // Who reads it here behind a write has asked the others before that write.
+    // A read that follows a write here has asked the other nodes before that write.
     if !mine && (turn.cluster.operations.has(&key) || !may_drop(turn)) {
         turn.cluster.handoffs.purges.look_for_unowned(std::iter::once(partition));
         return;
@@ -316,7 +316,7 @@ pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
         Some(_) => purges.unowned.insert_all(&unowned),
         None => purges.unowned = std::mem::take(&mut purges.unowned_left),
     }
-    // What comes from now on stays: it may be what the others send to one that is about to own it.
+    // Items that arrive from now on stay: other nodes may send them because this node is about to own them.
     purges.has_leftovers &= cursor.is_some();
 }
 

@@ -26,7 +26,7 @@ use crate::peer::frame::{self, Along, Kind};
 use crate::placement::REDUNDANCY_MAX;
 use crate::version::Version;
 
-/// What a node was told of the keys that it lacks.
+/// The state of announcing to a node the keys that it lacks.
 #[derive(Debug, Default)]
 pub(super) struct Announced {
     /// Frames with missing keys under way.
@@ -101,7 +101,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
         };
         let to = Destination::new(node, link, along).replayed(0);
         if send::send(turn, &plain, to, purpose).is_none() {
-            // What was here and has gone is a miss everywhere, not what the owner had before.
+            // An item that was here and has gone must be a miss everywhere, not the owner's older value.
             let gone = turn.engine.tombstone(plain, hint.version.previous(), turn.now);
             let (moment, request) = (turn.moment(), Request::new(link, Kind::Put, purpose(gone.version)));
             turn.cluster.send(request.replayed(), moment, |output| frame::write_replica(&gone, along, output));

@@ -138,7 +138,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
             _ if keeps_all => fence,
             version => version.previous().max(fence),
         };
-        // Whoever gets something new gets what is known of deletes along with it.
+        // A node that gains a partition also gets its fence for deletes.
         let is_new = turn.cluster.handoffs[node].is_filling() && fence.is_some();
         if stale_through.is_some() || is_new {
             let partition = frame::Partition { number, stale_through, fence };
@@ -349,7 +349,7 @@ fn walk_on(
     let is_over = turn.engine.walk_used(&mut walk, turn.now, WALK_BUDGET, &mut |replica, used| {
         let (hash, bucket) = (replica.key.hash, bucket_of(replica.key.hash, buckets));
         let partition = partition_of(bucket, buckets);
-        // What has come since a change goes to the new owners by itself.
+        // Items written since a change reach the new owners without this walk.
         let mark = transfer.mark(partition).filter(|&mark| !used.was_visited || mark != GAINED);
         let is_dirty = mark.is_some_and(|mark| is_from_here(cluster, node, (hash, bucket), mark));
         let is_sent = is_dirty || (transfer.tail.contains(replica.version) && cluster.view.keeps(node, bucket));
@@ -464,7 +464,7 @@ fn end(turn: &mut Turn<'_>, node: PeerId) {
     for (partition, version) in transfer.partitions() {
         // Items of a cache that a change gives, and there is no memory for, are not sent for ever.
         let is_sent = !transfer.failed.contains(&partition) || (version == GAINED && walked != Walked::Part);
-        // What has expired on the way, and left no more than a fence, is announced next.
+        // Items that expired during the transfer, and left only a fence, are announced next.
         let fence = transfer.fences.get(&partition).copied().unwrap_or_default();
         let has_more =
             turn.cluster.hints.target(node).has_degraded(partition) && !planted!(turn.cluster.options, LateMarksCleaned);

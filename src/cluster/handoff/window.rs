@@ -11,7 +11,7 @@
 
 use crate::limits;
 
-/// What may be sent to a node now.
+/// The flow control for sending to one node.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     generation: u32,
@@ -96,7 +96,7 @@ impl Window {
     }
 }
 
-/// What one item costs: thousandths.
+/// The cost of one item, in thousandths.
 const TOKEN: i64 = 1000;
 /// Milliseconds whose items may go at once.
 const BURST_MS: u64 = 2;

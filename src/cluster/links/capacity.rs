@@ -10,7 +10,7 @@
 use crate::limits::ITEM_BYTES_MAX;
 use crate::peer::frame::{VALUE_BYTES_MAX, VALUE_BYTES_SLACK, value_bytes_max};
 
-/// What is known of the longest value that a node takes.
+/// The known limit on the length of the values that a node accepts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::cluster) enum Capacity {
     /// Nothing, and the node cannot be asked: every value is sent.

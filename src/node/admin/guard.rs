@@ -1,4 +1,4 @@
-//! Who may ask the admin listener for what.
+//! The access check of the admin listener.
 //!
 //! ```text
 //!   Host: an address, localhost, a name of inside, a name of the ring          else 421: a page that has rebound its name to us
@@ -33,7 +33,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 pub struct Guard {
     /// Hash of the token: hashes are compared in constant time, and a core file has no token.
     token: Option<blake3::Hash>,
-    /// What this node is called.
+    /// The host names of this node.
     names: http::Rules,
     /// Tells `pbcache health` whose admin port this is.
     pub(super) node_name: Option<HeaderValue>,

@@ -104,21 +104,21 @@ pub struct Admin {
     thread: JoinHandle<()>,
 }
 
-/// What the routes share.
+/// The state that the routes share.
 pub struct App {
     /// The node.
     pub facts: Arc<Facts>,
-    /// Who may ask for what.
+    /// The access check.
     pub guard: Guard,
     /// To the cores and the control thread, for what no board tells.
     pub ways: ControlHandle,
-    /// What other nodes tell.
+    /// The reports of other nodes.
     pub others: Others,
     /// Places for those who watch events.
     pub watchers: Arc<Semaphore>,
 }
 
-/// Who is at the other end.
+/// The client's address.
 #[derive(Clone, Copy, Debug)]
 pub struct Visitor(pub SocketAddr);
 
@@ -325,7 +325,7 @@ async fn accept(
             }
             None => drop(tokio::spawn(part(Box::new(stream), Some("503 Service Unavailable"), leaving.clone()))),
         }
-        // Who came is heard before somebody else can take its place.
+        // The new connection is read before another one can take its slot.
         tokio::task::yield_now().await;
     }
 }
@@ -453,7 +453,7 @@ impl Drop for ResponseBody {
     }
 }
 
-/// What pages of this listener may do: load what comes with them from here, and nothing else.
+/// The content security policy: pages of this listener may load their own resources from here, and nothing else.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

@@ -1,4 +1,4 @@
-//! Who has a place at the admin listener, and who gives it up when all are taken.
+//! The connection slots of the admin listener, and the choice of the connection to close when all are taken.
 //!
 //! ```text
 //!   accepted --> waits since 12:00:07 --- a whole request ---> is answered --- the answer is written ---> waits since 12:00:09
@@ -22,7 +22,7 @@ pub struct Permits {
     holders: Mutex<Vec<Holder>>,
 }
 
-/// Who has one.
+/// A connection that holds a slot.
 struct Holder {
     /// The same for the place and for who gives it up.
     gives_up: Arc<Notify>,
@@ -114,7 +114,7 @@ mod tests {
         first.waits(start + Duration::from_secs(5));
         let fifth = take(6).unwrap();
         assert_eq!([&first, &third, &fourth, &fifth].map(goes), [false, true, false, false]);
-        // Who has gone changes nothing any more.
+        // A connection that has lost its slot has no further effect.
         second.waits(start);
         drop((second, third));
         [&first, &fourth, &fifth].into_iter().for_each(Permit::is_answered);

@@ -84,7 +84,7 @@ pub struct ProcessFigures {
     pub system_us: u64,
     /// Memory limit now, in bytes.
     pub limit_bytes: u64,
-    /// What was noted for those who watch.
+    /// The statistics of `watch`.
     pub watch: WatchFigures,
 }
 

@@ -131,9 +131,9 @@ pub(in crate::node) fn patiently<T>(answer: &Receiver<T>) -> Option<T> {
 /// The node's memory budget.
 #[derive(Clone)]
 pub struct Memory {
-    /// What items and indexes lease from.
+    /// The arena that items and indexes lease from.
     pub arena: Arc<Arena>,
-    /// What is set aside for the connections, in bytes.
+    /// The memory that is set aside for the connections, in bytes.
     pub reserve_bytes: usize,
 }
 
@@ -151,7 +151,7 @@ impl Memory {
 
 /// A request of another thread to the control thread.
 pub struct Action {
-    /// What: as a client would ask for it.
+    /// The request, as a client would send it.
     pub control: OwnedControl,
     /// Told when it is done, or why not. With the answer, if it is a question of a Redis client.
     pub done: Sender<Result<Vec<u8>, String>>,
@@ -166,7 +166,7 @@ pub struct ControlHandle {
     pub actions: Sender<Action>,
 }
 
-/// What a request is answered with.
+/// The response to a request.
 pub(super) enum Response {
     Reply(Reply<'static>),
     Stats(Lines),

@@ -32,7 +32,7 @@ pub fn list() -> Vec<SocketFigures> {
     descriptors.into_iter().filter_map(figures).take(limits::CONNECTIONS_LISTED_MAX).collect()
 }
 
-/// What is known of one descriptor; `None` if it is no socket that listens or is connected.
+/// The statistics of one descriptor; `None` if it is not a listening or connected socket.
 pub fn figures(descriptor: i32) -> Option<SocketFigures> {
     // SAFETY: not -1; only asked for its addresses below. If it was closed meanwhile, the questions fail or are answered for the
     // connection that has its number now.

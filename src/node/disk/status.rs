@@ -1,4 +1,4 @@
-//! What the keeper and the cores publish about the disk.
+//! The disk status that the keeper and the cores publish.
 //!
 //! Lives here: settings, figures, their sums over the cores. Not here: their names in `INFO`, `stats` and metrics (those rooms).
 

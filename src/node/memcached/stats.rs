@@ -80,7 +80,7 @@ pub fn general(cores: &[CoreFigures], process: &ProcessFigures, options: &Option
     GENERAL.iter().map(|&name| (name.to_string(), special(name))).collect()
 }
 
-/// What memcached's hash table takes per entry: the level is told as if the index were such a table.
+/// The size of an entry in memcached's hash table: the level is reported as if the index were such a table.
 const POINTER_BYTES: u64 = 8;
 
 /// Microseconds as memcached prints them: seconds and six digits.
@@ -400,7 +400,7 @@ pub fn prefixes(table: &Prefixes) -> Vec<u8> {
     text
 }
 
-/// What stands for the prefixes beyond `limits::PREFIXES_MAX` and the bounds of a core.
+/// The label for the prefixes beyond `limits::PREFIXES_MAX` and the bounds of a core.
 const PREFIXES_BEYOND: &[u8] = b"(others)";
 
 /// Writes a key as URIs have it: what is not plain as `%` and two digits.

@@ -5,7 +5,7 @@
 //!
 //! Lives here: from the words of a line to its answer. Not here: dumps of keys (`dumps`).
 
-/// What a `lru_crawler` line asks for.
+/// The request of a `lru_crawler` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crawl {
     /// This line is the answer.
@@ -86,7 +86,7 @@ fn automove(words: &[&str]) -> &'static str {
     }
 }
 
-/// What the words behind `lru_crawler` ask for.
+/// Parses the arguments of `lru_crawler`.
 pub fn crawl(line: &[u8], dump_disabled: bool) -> Crawl {
     let words: Vec<&str> = words(line).collect();
     let short = words.first() == Some(&"mgdump");

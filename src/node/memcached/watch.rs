@@ -34,7 +34,7 @@ use crate::runtime::core::ToCore;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// What a `watch` line asks for; `None` if one of its words means nothing.
+/// The kinds of events that a `watch` line requests; `None` if an argument is unknown.
 pub fn kinds<'a>(words: impl Iterator<Item = &'a str>) -> Option<Kinds> {
     let mut kinds = None;
     for word in words {
@@ -74,7 +74,7 @@ struct Watchers {
     list: Vec<Watcher>,
     /// The thread runs.
     running: bool,
-    /// What the cores were told to note.
+    /// The kinds of events that the cores were told to record.
     kinds: Kinds,
 }
 
@@ -140,7 +140,7 @@ impl Watching {
     }
 
     fn lock(&self) -> MutexGuard<'_, Watchers> {
-        // Whoever panicked with it left a list that is whole: it is changed by single calls.
+        // A thread that panicked with the lock left the list consistent: single calls change it.
         self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -201,7 +201,7 @@ impl Watching {
                 }
             }
         }
-        // What a core had no room for is missing behind what it had room for.
+        // The events that a core dropped came after those that it kept.
         let mut dropped = 0;
         for batch in batches {
             dropped += batch.dropped.iter().sum::<u64>();

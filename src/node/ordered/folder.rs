@@ -29,7 +29,7 @@ pub(super) struct Opener {
     pub added: Vec<u8>,
 }
 
-/// What a start has found. Without `--data_dir` that is nothing, and a new voter.
+/// The state that a start has found. Without `--data_dir` that is nothing, and a new voter.
 pub(super) struct Opened {
     pub voter: u64,
     pub restored: Restored,

@@ -18,7 +18,7 @@ use crate::runtime::ordered::Caller;
 use crate::runtime::ordered::thread::Thread;
 use crate::runtime::shared::Shared;
 
-/// What the handshake compares of pinned and ordered databases. Without ordered ones it is the number that older releases send.
+/// The handshake's digest of pinned and ordered databases. Without ordered ones it is the number that older releases send.
 pub(in crate::node) fn digest(pinned: &Pinned, ordered: &OrderedKeys) -> u16 {
     pinned.digest() ^ (ordered.digest() as u16).max(ordered.is_on().into())
 }

@@ -75,7 +75,7 @@ fn is_first(cores: &Cores, published: &RingState) -> bool {
         && (!has_lost_copies || published.health().has_waited_long())
 }
 
-/// What the log has been told.
+/// The conditions that have been logged.
 #[derive(Default)]
 struct Logged {
     has_two_hosts: bool,

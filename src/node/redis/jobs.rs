@@ -22,7 +22,7 @@ use crate::node::ring::whereabouts;
 #[derive(Default)]
 pub(super) struct Notes(Mutex<HashMap<String, (Option<String>, Instant)>>);
 
-/// What `JOB HOME` needs. Its answer may wait for another node, so it belongs on a worker.
+/// The state that `JOB HOME` needs. Its answer may wait for another node, so it belongs on a worker.
 pub(super) struct Homes {
     keyspace: Keyspace,
     notes: Arc<Notes>,

@@ -57,15 +57,15 @@ old_paths!(node::redis::keyspace);
 pub struct Keyspace {
     /// The cores of this node.
     pub cores: Cores,
-    /// Who is in the ring.
+    /// The members of the ring.
     pub published: Arc<RingState>,
     /// How other nodes are asked; `None` where there can be none.
     pub caller: Option<Caller>,
-    /// Who knows the types.
+    /// The registry of types.
     pub registry: &'static Registry,
 }
 
-/// What is looked for, from where on.
+/// The filter and the cursor of a walk over keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Look {
     /// Names are wanted, of this database.
@@ -96,7 +96,7 @@ pub struct Look {
     budget: u32,
 }
 
-/// What was found.
+/// The result of a walk over keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Matches {
     names: Vec<Vec<u8>>,
@@ -521,7 +521,7 @@ impl Keyspace {
     }
 }
 
-/// What a core has found between two turns.
+/// The keys that a core has found between two loop iterations.
 #[derive(Default)]
 struct Piece {
     names: Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! What Redis clients ask of the node rather than of a key: INFO, CONFIG, COMMAND, CLIENT LIST, SCAN and their relatives.
+//! Redis commands that address the node rather than a key: INFO, CONFIG, COMMAND, CLIENT LIST, SCAN and their relatives.
 //!
 //! ```text
 //!   core --+--> control thread: dispatch --+-- server              answered at once, from figures and tables
@@ -52,15 +52,15 @@ pub type Refusal = String;
 /// An answer that is written, or why not.
 pub type Done = Result<(), Refusal>;
 
-/// What is kept for these commands.
+/// The state of these commands.
 pub struct RedisState {
     /// The commands that there are.
     pub registry: &'static Registry,
     /// The keys of the node and of its ring.
     pub keyspace: Keyspace,
-    /// What was asked at once of several nodes.
+    /// The setting and the counters for commands that span several nodes.
     pub cross_node: Arc<CrossNode>,
-    /// What `CONFIG SET` was told.
+    /// The values that `CONFIG SET` has set.
     pub parameters: Parameters,
     /// Forty letters that no other process has.
     pub run_id: String,

@@ -1,4 +1,4 @@
-//! Who wants to hear that keys have changed: `CLIENT TRACKING`, for all cores of a node.
+//! The clients that want invalidations of changed keys: `CLIENT TRACKING`, for all cores of a node.
 //!
 //! ```text
 //!   CLIENT TRACKING ON --> this thread --> all cores: remember who reads, and which prefixes count
@@ -36,7 +36,7 @@ pub(crate) struct Trackers {
 struct Tracker {
     /// Its socket: by this, cores tell who has written.
     descriptor: i32,
-    /// Who hears for it.
+    /// The connection that receives its invalidations.
     target: Option<Reader>,
     skips_own: bool,
     prefixes: Vec<Box<[u8]>>,
@@ -134,7 +134,7 @@ impl Trackers {
         if self.clients.is_empty() {
             return;
         }
-        // Who reads from now on is remembered anew; what was read before is void when the message comes.
+        // Readers from now on are remembered anew; the message invalidates all earlier reads.
         self.cores.tell_all(|core| core.context.shard.engine.forget_readers());
         self.clients.iter().for_each(|(reader, tracker)| self.send(*reader, tracker.target, None));
         for &reader in &self.broadcasts {

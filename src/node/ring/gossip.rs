@@ -36,10 +36,10 @@ const SAY_MS: u64 = 60_000;
 const SAID_MAX: usize = 64;
 /// How long a node that ends waits until that is said.
 const LEAVE_WAIT: Duration = Duration::from_millis(500);
-/// What is older says nothing of now, in milliseconds.
+/// Age above which gossip's view of the nodes is stale, in milliseconds.
 const SEEN_MS_MAX: u64 = 5000;
 
-/// What a thread of gossip is started with.
+/// The parameters of a gossip thread.
 pub struct GossipConfig {
     /// This node, as others will know it.
     pub own: Life,
@@ -53,14 +53,14 @@ pub struct GossipConfig {
     pub shared: Arc<Shared>,
 }
 
-/// What gossip is told.
+/// A message to the gossip thread.
 enum GossipInput {
     Record(Box<Record>),
     Table { contacts: Vec<Contact>, digest: u64 },
     Leave(Sender<()>),
 }
 
-/// What gossip has found out that the table or the log must hear of.
+/// An event from gossip for the table or the log.
 pub enum Notice {
     /// A record that is newer than what it knew.
     Record(Box<Record>),
@@ -72,7 +72,7 @@ pub enum Notice {
     Double(SocketAddr),
 }
 
-/// What gossip knows of the nodes.
+/// The reachability of the nodes, according to gossip.
 #[derive(Default)]
 pub struct Seen {
     at: Monotonic,
@@ -82,7 +82,7 @@ pub struct Seen {
 /// The ways to the thread of gossip.
 pub struct Handle {
     told: UnboundedSender<GossipInput>,
-    /// What it has found out.
+    /// The events from gossip.
     pub notices: Receiver<Notice>,
     seen: Arc<Mutex<Seen>>,
     shared: Arc<Shared>,
@@ -138,7 +138,7 @@ impl Handle {
         }
     }
 
-    /// What is known of a node; nothing, if the thread stands still.
+    /// The reachability of a node; unknown if the thread has stalled.
     pub fn reach(&self, id: &NodeId) -> Reach {
         self.look(id).map_or(Reach::Unknown, |(reach, _)| reach)
     }

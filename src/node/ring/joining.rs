@@ -40,10 +40,10 @@ const SAY_PAUSE: Duration = Duration::from_secs(10);
 /// How often all seeds may show that they are no nodes, before the node gives up: one that ends closes its connections, too.
 const NO_NODE_ROUNDS_MAX: u32 = 5;
 
-/// What a node begins with.
+/// The membership that a node starts with.
 #[derive(Clone)]
 pub struct JoinedTable {
-    /// Who it is.
+    /// The node's id.
     pub me: NodeId,
     /// With its own record in it.
     pub table: Table,
@@ -298,7 +298,7 @@ fn found_listed(options: &Options, listed: &[Entry]) -> Result<Table, StartError
 enum SeedError {
     /// A node has said why it does not, or this one is not to join it: a sentence.
     Refused(String),
-    /// What listens there is no node, as far as it shows: a sentence.
+    /// The listener there does not appear to be a node: a sentence.
     NoNode(String),
     /// It cannot be reached.
     Away(String),

@@ -1,4 +1,4 @@
-//! What an operator asks of this node about its ring, and the answers: words in, JSON out.
+//! An operator's commands to this node about its ring, and the replies: arguments in, JSON out.
 //!
 //! ```text
 //!   status, log, is                        the ring, its last changes, whether this node is ready and the ring settled
@@ -46,7 +46,7 @@ pub(crate) struct Words {
     is_here: bool,
 }
 
-/// What must be known before an order can be obeyed.
+/// The information that an order needs before it can be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// Nothing.
@@ -63,16 +63,16 @@ pub(crate) enum Need {
     Elsewhere(String, String),
 }
 
-/// What came of a change that was ordered, or of its plan.
+/// The result of an ordered change, or of its plan.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// What was done; `None` for a plan.
+    /// The action that was taken; `None` for a plan.
     pub done: Option<String>,
-    /// What would be done, where a plan is not about items that move.
+    /// The action that would be taken, where a plan is not about items that move.
     pub would: Option<String>,
-    /// What moves for it; `None` where nothing does, or nobody knows.
+    /// The data that moves for the change; `None` if none does, or if that is unknown.
     pub moves: Option<Preview>,
-    /// What speaks against it.
+    /// The reasons against the change.
     pub against: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ struct Intent {
     write: Write,
     /// The table when it has ended.
     then: Table,
-    /// Who cannot hand anything over.
+    /// The node that cannot hand anything over.
     gone: Option<NodeId>,
     done: String,
     against: Vec<String>,
@@ -123,7 +123,7 @@ impl Words {
         self.words.iter().map(String::as_str).collect()
     }
 
-    /// What must be known before it can be obeyed here.
+    /// The information that the order needs before it can be executed here.
     ///
     /// # Errors
     /// It is about a node that is not in the ring, or that this one is not.
@@ -132,7 +132,7 @@ impl Words {
         let words = self.words();
         let subject = match words[..] {
             ["leave" | "cancel", id] | ["weight" | "zone", id, _] => Some(named(table, id)?.id.to_string()),
-            // Whatever is under way, whoever is asked.
+            // Cancels the change that is under way, at whichever node the order arrives.
             ["cancel"] => {
                 changes::queue(table).first().filter(|head| !status::is_of_ring(head)).map(|head| head.node.to_string())
             }
@@ -441,7 +441,7 @@ fn too_few(now: &Table, then: &Table) -> Option<String> {
     })
 }
 
-/// What `cancel` would take back, and what was done for it in vain.
+/// Describes the change that `cancel` would take back, and the work that was done for it in vain.
 fn plan_of_cancel(members: &Members, survey: &Survey) -> Result<String, String> {
     let (table, me) = (&members.begin.table, &members.begin.me);
     let queue = changes::queue(table);
@@ -506,7 +506,7 @@ fn pace_of(text: &str) -> Result<Option<u32>, String> {
     })
 }
 
-/// What a pace would mean for what is under way: each core hands over at its pace, to each node for itself, and the longest way counts.
+/// Describes a pace's effect on running transfers: each core sends at that pace to each node separately; the longest transfer counts.
 fn plan_of_pace(text: &str, survey: &Survey) -> Result<String, String> {
     let pace = pace_of(text)?;
     let ways = survey.nodes.iter().flat_map(|node| node.owes.iter().map(move |owed| (node, owed)));

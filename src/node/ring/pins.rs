@@ -33,7 +33,7 @@ pub(crate) struct PinNow {
     pub what: String,
     /// The rule that serves.
     pub now: Option<RuleNow>,
-    /// What that is to become; equal to `now` where it is to stay.
+    /// The next rule; equal to `now` where it is to stay.
     pub next: Option<RuleNow>,
     /// `pinned`, or the step of its change: `waits`, `announced` or `moving`.
     pub step: String,
@@ -49,7 +49,7 @@ pub(crate) struct RuleNow {
     pub nodes: Vec<String>,
 }
 
-/// What the members have answered to `holds`.
+/// The members' replies to `holds`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holdings {
     /// By place: the items of a database at all of them, copies included.
@@ -278,7 +278,7 @@ pub(super) fn too_few(now: &Table, then: &Table) -> Vec<String> {
     then.pins().live().filter_map(of).collect()
 }
 
-/// What an operator calls the change of a pin.
+/// The name of a pin's change that operators see.
 pub(super) fn kind(pin: &PinRecord) -> &'static str {
     if pin.next.is_some() { "pin" } else { "unpin" }
 }

@@ -28,10 +28,10 @@ use crate::runtime::tls::Settings;
 use crate::runtime::tls::nodes::ClusterTls;
 use crate::{key, limits};
 
-/// What every core of a node is given that is in a ring, or may come into one.
+/// The settings that every core gets on a node that is in a ring, or may join one.
 #[derive(Clone)]
 pub struct RingPlan {
-    /// Who is in the ring; `None` for a node that is alone so far.
+    /// The members of the ring; `None` for a node that is alone so far.
     pub view: Option<Arc<View>>,
     /// Its member table; `None` where the ring is an explicit list.
     pub begun: Option<JoinedTable>,
@@ -48,7 +48,7 @@ impl RingPlan {
         self
     }
 
-    /// What the engine of a core must know in a ring.
+    /// The replication settings of a core's engine.
     pub fn replication(&self, options: &Options) -> Replication {
         let listed = self.view.as_ref().filter(|_| self.begun.is_none()).and_then(|view| view.me_index);
         Replication {
@@ -70,7 +70,7 @@ impl RingPlan {
         self.begun.as_ref().is_some_and(|begun| members::expects_call(&begun.table, 0))
     }
 
-    /// What the actor of the member table is started with; `arena` is what items may have in a ring.
+    /// The parameters of the member table's actor; `arena` is the memory that items may use in a ring.
     pub fn begin(&self, options: &Options, arena: (Arc<Arena>, usize)) -> Option<members::MembersConfig> {
         let JoinedTable { me, table, seeds } = self.begun.clone()?;
         let setup = self.setup.clone();

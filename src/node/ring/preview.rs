@@ -1,4 +1,4 @@
-//! What a change of the ring would move: by node, and how long that takes at the pace of the ring.
+//! The data that a change of the ring would move: by node, and how long that takes at the pace of the ring.
 //!
 //! ```text
 //!   layout now, layout then --> owners of a sample of buckets --> who gets what from whom --> items, bytes, seconds, how full
@@ -22,7 +22,7 @@ use crate::placement::{self, Layout, Member, Move, NodeId, NodeIndex, Pin, Ring,
 /// Buckets that are looked at, where there are so many: a share of 1 % is told to within a tenth of it.
 const SAMPLES_MAX: u32 = 4 * PARTITIONS_COUNT;
 
-/// What a change would move.
+/// The data that a change would move.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Preview {
     /// Copies of items that go to another node.
@@ -37,7 +37,7 @@ pub struct Preview {
     pub nodes: Vec<NodeMoves>,
 }
 
-/// What a change would mean for one node.
+/// The effect that a change would have on one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeMoves {
     /// Which.
@@ -54,7 +54,7 @@ pub struct NodeMoves {
     pub full_percent: Option<f64>,
 }
 
-/// Who owns what, and how often.
+/// The owners of a layout, and its number of replicas.
 pub struct Owners<'a> {
     /// By id.
     pub members: &'a [Member],
@@ -76,7 +76,7 @@ pub(super) struct Lump {
     pub items: u64,
 }
 
-/// What a change does to the items of the sampled buckets.
+/// The effect of a change on the items of the sampled buckets.
 #[derive(Default)]
 struct Traffic<'r> {
     /// By node: items that it gets, and that it need not keep.

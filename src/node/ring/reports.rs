@@ -110,7 +110,7 @@ pub struct Whereabouts {
     pub core_here: u16,
     /// Its owners, best first, and whether they are `here`, `there` or `away`.
     pub owners: Vec<(String, &'static str)>,
-    /// Who answers for it.
+    /// The node that serves the key.
     pub served_by: Option<String>,
 }
 
@@ -162,20 +162,20 @@ pub fn stats_where(view: &View, cores: &Cores, options: &Options, key: &[u8]) ->
     lines
 }
 
-/// What one core knows of the ring.
+/// One core's view of the ring.
 struct Snapshot {
     totals: RingFigures,
     nodes: Vec<NodeSnapshot>,
 }
 
 impl Snapshot {
-    /// What it knows of one node, if that is in its view.
+    /// The snapshot of one node, if that is in the core's view.
     fn of(&self, id: &str) -> Option<&NodeSnapshot> {
         self.nodes.iter().find(|node| node.id == id)
     }
 }
 
-/// What one core knows of another node.
+/// One core's view of another node.
 #[derive(Clone, Default)]
 struct NodeSnapshot {
     id: String,

@@ -21,7 +21,7 @@ use crate::node::control::figures::Lines;
 use crate::placement::{Member, NodeId};
 use crate::runtime::os::clock::unix_ms;
 
-/// What there is to tell of a ring.
+/// The status of a ring.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// `--cluster_name`.
@@ -34,11 +34,11 @@ pub struct Status {
     pub buckets: u32,
     /// Copies of every item.
     pub redundancy: u8,
-    /// What that is to become.
+    /// The next redundancy.
     pub redundancy_next: u8,
     /// `ring pace`: items that a core hands over in a second, 0 for as many as go; `None` for what each node was started with.
     pub pace: Option<u32>,
-    /// Who tells this.
+    /// The node that reports this status.
     pub me: String,
     /// It owns its share, lacks nothing of it, and is not about to go.
     pub ready: bool,
@@ -87,14 +87,14 @@ pub struct ChangeNow {
     pub items_per_second: u64,
     /// At that rate, in seconds; `None` where nobody knows.
     pub seconds_left: Option<u64>,
-    /// Who holds it up, and why.
+    /// The nodes that block the change, and why.
     pub blocked_by: Vec<Blocker>,
 }
 
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeNow {
-    /// Who it is.
+    /// The node's id.
     pub id: String,
     /// Where it listens.
     pub address: String,
@@ -104,11 +104,11 @@ pub struct NodeNow {
     pub reach: String,
     /// Its share against the others'.
     pub weight: u32,
-    /// What that is to become.
+    /// The next weight.
     pub weight_next: u32,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
-    /// What that is to become.
+    /// The next zone.
     pub zone_next: String,
     /// Its share, in percent.
     pub share: f64,
@@ -213,7 +213,7 @@ fn change_now(place: usize, (change, pin): &(Change, Option<&PinRecord>), survey
     };
     let age_ms = unix_ms().saturating_sub(change.asked.unix_ms());
     let transfer = (step == "moving").then(|| {
-        // What began before belongs to another change. Clocks differ.
+        // A transfer that began earlier belongs to another change. Clocks differ.
         let brought = survey.nodes.iter().flat_map(|node| &node.owes).filter_map(|owed| owed.transfer);
         let mut all = Transfer::default();
         brought.filter(|transfer| transfer.age_ms <= age_ms + CLOCKS_MS).for_each(|transfer| all.add(&transfer));

@@ -31,10 +31,10 @@ pub const PATIENCE: Duration = Duration::from_millis(700);
 const SETTLED_LOOKS: u32 = 5;
 const SETTLED_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a node tells of itself.
+/// The statistics that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeFigures {
-    /// Who it is.
+    /// The node's id.
     pub id: String,
     /// Its data cores.
     pub cores: u16,
@@ -48,7 +48,7 @@ pub struct NodeFigures {
     pub limit_bytes: u64,
     /// Items that each of its cores hands over in a second; 0 for as many as go.
     pub pace: u32,
-    /// What it has for others.
+    /// Its backlogs for other nodes.
     pub owes: Vec<Owed>,
     /// The nodes that hold up its own change, where that is the first, and those that refuse its items.
     pub blocked_by: Vec<Blocker>,
@@ -63,7 +63,7 @@ pub struct Blocker {
     pub why: String,
 }
 
-/// What a node has for another one.
+/// A node's backlog for another node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Owed {
     /// For whom.
@@ -72,7 +72,7 @@ pub struct Owed {
     pub hints: u64,
     /// Partitions that are to be sent whole.
     pub dirty_partitions: u64,
-    /// What it brings, or has brought last.
+    /// The current transfer, or the last one.
     pub transfer: Option<Transfer>,
 }
 
@@ -125,7 +125,7 @@ impl Transfer {
     }
 }
 
-/// What is known of all nodes at one moment.
+/// The statistics of all nodes at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// Those that have told something.
@@ -137,7 +137,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// What a node has told.
+    /// The statistics that a node has reported.
     pub fn of(&self, id: &str) -> Option<&NodeFigures> {
         self.nodes.iter().find(|node| node.id == id)
     }
@@ -204,7 +204,7 @@ pub(in crate::node) fn dirty_count(of_cores: impl ExactSizeIterator<Item = u64>)
     of_cores.map(|count| count.min(own_max)).sum::<u64>().min(all)
 }
 
-/// What all cores of this node bring to another one, or have brought last.
+/// Sums the current or last transfers of all cores of this node to another node.
 fn brought(known: &[&PeerFigures], now_ms: u64) -> Option<Transfer> {
     let of_core = |figures: &TransferFigures| {
         let &TransferFigures { partitions, partitions_done, items, items_done, bytes, bytes_done, refused, began_ms, ended_ms } =
@@ -220,7 +220,7 @@ fn brought(known: &[&PeerFigures], now_ms: u64) -> Option<Transfer> {
     })
 }
 
-/// What others have told last.
+/// The statistics that other nodes reported last.
 #[derive(Clone, Default)]
 pub struct Last(Arc<Mutex<(Option<Instant>, Vec<NodeFigures>)>>);
 

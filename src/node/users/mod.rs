@@ -37,7 +37,7 @@ pub(super) struct Loaded {
     has_secret: bool,
 }
 
-/// What a change of the users works with.
+/// The context for a change of the users.
 #[derive(Clone, Copy)]
 pub(super) struct Editor<'a> {
     pub cores: &'a Cores,

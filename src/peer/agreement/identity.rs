@@ -14,7 +14,7 @@ use crate::limits::{CORES_MAX, DATABASES_MAX, PEER_CLOCK_SKEW_MS_MAX};
 use crate::peer::frame::{FrameError, Reader};
 use crate::peer::refusal::DOUBLE_ID;
 
-/// Who a node is, as it says so.
+/// The identity that a node announces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Nodes of other clusters are refused.

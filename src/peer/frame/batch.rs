@@ -69,7 +69,7 @@ impl OpenFrame {
         let value_bytes = output.bytes.len() - self.start - HEAD_BYTES;
         let head = &mut output.bytes[self.start..self.start + HEAD_BYTES];
         head[4..8].copy_from_slice(&(value_bytes as u32).to_le_bytes());
-        // What the sender has seen before the last of them, it has seen before the frame arrives.
+        // The frame carries the sender's clock and fence as of its last element.
         head[20..28].copy_from_slice(&stamp.clock.bits().to_le_bytes());
         head[28..36].copy_from_slice(&stamp.fence.bits().to_le_bytes());
     }

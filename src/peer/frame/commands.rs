@@ -24,7 +24,7 @@ const VERB_PLAIN_GET: u8 = 0;
 /// First byte of a `Verb::Call`.
 const VERB_CALL: u8 = 7;
 
-/// What an `Execute` says.
+/// The contents of an `Execute`.
 #[derive(Clone, Copy, Debug)]
 pub struct Execute<'a> {
     /// The command.

@@ -25,7 +25,7 @@ pub const COPIES_COUNT_MAX: usize = u64::BITS as usize;
 pub const SMALL_VALUE_BYTES_MAX: usize = 2 << 10;
 /// Bytes in front of each copy.
 const COPY_HEAD_BYTES: usize = 5;
-/// What a copy may take beside its key and value: all that is said of it without other owners.
+/// Most bytes of a replica beside its key and value: all its metadata, without other owners.
 const COPY_BYTES_SLACK: usize = 64;
 /// Bytes of the meta of a `PutDone`.
 const PUT_DONE_BYTES: usize = 9;

@@ -1,4 +1,4 @@
-//! What two nodes compare of the items that both own: partitions by a digest, then single items by their versions.
+//! The comparison of the items that two nodes both own: partitions by a digest, then single items by their versions.
 //!
 //! ```text
 //!   meta of both:          up to which version items count                      8 bytes
@@ -17,7 +17,7 @@ use crate::key::{Key, PARTITIONS_COUNT};
 use crate::limits::{INLINE_VALUE_BYTES_MAX, ITEM_KEY_BYTES_MAX};
 use crate::version::Version;
 
-/// What a node has of a partition: equal where two nodes have the same versions of the same keys.
+/// The digest of a node's items in a partition: equal where two nodes have the same versions of the same keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     /// Items.

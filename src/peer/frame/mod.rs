@@ -75,7 +75,7 @@ pub(crate) const VALUE_BYTES_MAX: usize = value_bytes_max(crate::limits::ITEM_BY
 /// Declares every kind of frame once, with its byte.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $byte:literal,)*) => {
-        /// What a frame is. Responses have the high bit set.
+        /// The kind of a frame. Responses have the high bit set.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum Kind {
@@ -147,7 +147,7 @@ kinds! {
     Refused = 0xff,
 }
 
-/// What a `Members` asks.
+/// The request in a `Members`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum MemberVerb {
@@ -157,7 +157,7 @@ pub enum MemberVerb {
     Order = 1,
     /// How is this node? No bytes. Any node answers, with JSON.
     Facts = 16,
-    /// What has this node of a key, as its own copy? The key's bytes. Any node answers, with JSON.
+    /// Requests this node's own replica of a key. The key's bytes. Any node answers, with JSON.
     Copy = 17,
     /// Here are messages for those who listen to channels: see `node::redis::pubsub`.
     Messages = 18,
@@ -173,7 +173,7 @@ impl MemberVerb {
     }
 }
 
-/// What the value of a `Told` is.
+/// The kind of value in a `Told`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ToldCode {
@@ -186,7 +186,7 @@ pub enum ToldCode {
 }
 
 impl ToldCode {
-    /// What this meta says.
+    /// Decodes the code from a frame's meta.
     pub fn of(meta: &[u8]) -> Option<Self> {
         [Self::Table, Self::Refused, Self::Text].into_iter().find(|code| *meta == [*code as u8])
     }
@@ -211,7 +211,7 @@ pub struct Head {
     pub meta_bytes: usize,
     /// Bytes of the value.
     pub value_bytes: usize,
-    /// What it is.
+    /// The kind of the frame.
     pub kind: Kind,
     /// Their meaning depends on the kind: see [`ExecuteFlags`] and its relatives.
     pub flags: u8,
@@ -260,7 +260,7 @@ impl Horizon {
 pub struct Frame<'a> {
     /// The fixed part.
     pub head: Head,
-    /// What depends on the kind.
+    /// The fields that depend on the kind.
     pub meta: &'a [u8],
     /// The value.
     pub value: Value<'a>,
@@ -279,7 +279,7 @@ impl<'a> Frame<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameError(pub &'static str);
 
-/// What a `Put` says beside the copy.
+/// The contents of a `Put`: the replica and its metadata.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
     /// The copy.
@@ -292,7 +292,7 @@ pub struct Put<'a> {
     pub committed_through: Option<Version>,
 }
 
-/// What goes along with a copy.
+/// The metadata that is sent with a replica.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Along<'a> {
     /// See `Put::exempt`.
@@ -303,7 +303,7 @@ pub struct Along<'a> {
     pub committed_through: Option<Version>,
 }
 
-/// What a `Put` came to.
+/// The result of a `Put`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutDone {
     /// It is what the key has there.
@@ -650,7 +650,7 @@ impl PutDone {
         output.extend_from_slice(&version.bits().to_le_bytes());
     }
 
-    /// What the response to a `Put` says; one that was refused may come again.
+    /// Decodes the response to a `Put`; a refused `Put` may be sent again.
     pub fn of(response: &Frame<'_>, horizon: Horizon) -> Result<Self, FrameError> {
         if response.head.kind == Kind::PutDone { Self::read(response.meta, horizon) } else { Ok(PutDone::Busy) }
     }
@@ -869,7 +869,7 @@ mod tests {
         let at = Monotonic::from_ms;
         assert_eq!(head.deadline(at(ms)), at(ms - 20 + 300));
         assert!(head.deadline(at(ms + 280)) <= at(ms + 280), "over");
-        // What was never heard of, or is to come, was long ago.
+        // A time that was never sent, or lies in the future, counts as long ago.
         let never = Head { heard_ms: ms as u32 + 5, ..head };
         assert_eq!(never.deadline(at(ms)), at(ms + 300 - u64::from(u32::MAX - 4)));
     }

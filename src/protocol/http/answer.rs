@@ -24,7 +24,7 @@ use crate::command::{Error, Item, Reply};
 use crate::protocol::{Options, Session};
 use crate::resp::errors::ErrorCode;
 
-/// What an HTTP reply must remember of its request.
+/// The fields of a request that its HTTP reply needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub(super) form: Form,
@@ -373,7 +373,7 @@ struct Conditions<'a> {
     words: &'a [u8],
 }
 
-/// What the conditions of a read come to.
+/// The result of evaluating the conditions of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Whole,
@@ -394,7 +394,7 @@ impl<'a> Conditions<'a> {
         })
     }
 
-    /// What holds for an item with this CAS and length.
+    /// Evaluates the conditions for an item with this CAS and length.
     fn judge(self, cas: u64, length: usize) -> Verdict {
         let mut digits = itoa::Buffer::new();
         let tag = if self.head.has(CAS_DISABLED) { None } else { Some(digits.format(cas).as_bytes()) };
@@ -541,7 +541,7 @@ statuses! {
     Unavailable "503 Service Unavailable",
     GatewayTimeout "504 Gateway Timeout",
     VersionNotSupported "505 HTTP Version Not Supported",
-    // What OPTIONS is answered.
+    // The response to OPTIONS.
     Options "204 No Content",
 }
 

@@ -24,7 +24,7 @@ pub struct Chunks {
     size: usize,
     /// Bytes of the line that is being read; of the trailers, all of them.
     line_bytes: usize,
-    /// What has come.
+    /// The bytes of the value received so far.
     value: Vec<u8>,
     bytes_max: usize,
 }
@@ -55,7 +55,7 @@ enum Stage {
     Whole,
 }
 
-/// What is wrong with a body. `Session::refuse_chunked` answers it.
+/// An error in a body. `Session::refuse_chunked` answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault(pub(in crate::protocol) Refusal);
 
@@ -149,7 +149,7 @@ impl Chunks {
         self.stage == Stage::Whole
     }
 
-    /// What has come.
+    /// The bytes of the value received so far.
     pub fn value(&self) -> &[u8] {
         &self.value
     }
@@ -169,7 +169,7 @@ const TOO_LONG: &str = "the body is too long for an item; raise --max_item_size"
 mod tests {
     use super::*;
 
-    /// What comes of a body in pieces of `piece` bytes: the value and what is left over, or the status.
+    /// Decodes a body in pieces of `piece` bytes: the value and what is left over, or the status.
     fn decode(body: &[u8], piece: usize) -> Result<(Vec<u8>, usize), Status> {
         let mut chunks = Chunks::new(20);
         let mut taken = 0;

@@ -40,13 +40,13 @@ pub struct Request<'a> {
     pub keeps: bool,
     /// The client waits to be told to send the body.
     pub expects: bool,
-    /// What the answer needs, but for the time.
+    /// The fields that the response needs, except for the time.
     pub answer: Head,
     /// The lines of the head from the first to the last that the answer needs; of a route, the name of its item or job.
     pub words: &'a [u8],
 }
 
-/// What a request asks for.
+/// The action that a request asks for.
 #[derive(Clone, Copy)]
 pub enum Action<'a> {
     /// Something of a key.
@@ -66,7 +66,7 @@ pub enum Length {
     Chunked,
 }
 
-/// What the head says, before anybody asks what it means.
+/// The fields of a head, before they are interpreted.
 #[derive(Default)]
 struct Fields<'a> {
     method: &'a [u8],
@@ -91,7 +91,7 @@ struct Fields<'a> {
     words: Option<(usize, usize)>,
 }
 
-/// What Transfer-Encoding says.
+/// The codings that Transfer-Encoding names.
 #[derive(Default)]
 struct Codings {
     /// The field is there.
@@ -378,7 +378,7 @@ impl Codings {
     }
 }
 
-/// What a method asks for.
+/// The method of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Get,

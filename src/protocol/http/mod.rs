@@ -46,7 +46,7 @@ use crate::buffer::Buffer;
 use crate::command::{Command, Get, Reply, Value, Verb};
 use crate::limits::{HTTP_HEAD_BYTES_MAX, HTTP_LINE_BYTES_MAX, HTTP_LINGER_BYTES_MAX, INLINE_VALUE_BYTES_MAX};
 
-/// What the door is told of the node.
+/// The node's options for HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `--http`.
@@ -72,7 +72,7 @@ pub enum Mode {
     Off,
 }
 
-/// What a read of an absent key is answered.
+/// The response to a read of an absent key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Miss {
     /// 204, as Velour Fog does.
@@ -143,7 +143,7 @@ impl Between {
 /// A status, and what is wrong in a sentence.
 type Refusal = (Status, &'static str);
 
-/// What the front of the input is.
+/// The result of scanning the front of the input.
 enum Front {
     /// A head of so many bytes.
     Head(usize),

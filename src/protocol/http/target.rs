@@ -23,7 +23,7 @@ use crate::key::Key;
 use crate::limits::KEY_BYTES_MAX;
 use crate::time::Exptime;
 
-/// What a target means.
+/// A parsed request target.
 pub struct Target<'a> {
     pub path: Path<'a>,
     /// `?ttl=`: seconds from now; 0 for ever.
@@ -35,12 +35,12 @@ pub struct Target<'a> {
     wants_names: bool,
 }
 
-/// What is asked for.
+/// The requested resource.
 #[derive(Clone, Copy)]
 pub enum Path<'a> {
     /// An item.
     Key(Key<'a>),
-    /// What a Redis command serves.
+    /// A route that a Redis command serves.
     Route(Route<'a>),
     /// Whether the node works.
     Healthy,

@@ -1,4 +1,4 @@
-//! What a RESP answer looks like, in RESP2 and RESP3.
+//! The encoding of replies, in RESP2 and RESP3.
 //!
 //! ```text
 //!   form     Value      Set    Flag  Length  Integer  Type      Fault of the protocol, of a command
@@ -23,7 +23,7 @@ use crate::command::{Error, Reply, Value};
 use crate::protocol::fast_path::put_length;
 use crate::resp::errors;
 
-/// What a RESP reply must remember of its request.
+/// The fields of a request that its RESP reply needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub(super) form: Form,
@@ -32,7 +32,7 @@ pub struct Head {
     pub(super) number: u32,
 }
 
-/// What is written for a reply.
+/// The form in which a reply is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Form {

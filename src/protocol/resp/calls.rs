@@ -285,7 +285,7 @@ fn is_long_sample(value: &[u8], is_line: bool) -> bool {
     count.is_some_and(|count| count < -(SAMPLE_COUNT_MAX as i64) && count > i64::MIN / 2)
 }
 
-/// What a look at the arguments of a request has found.
+/// The result of scanning the arguments of a request.
 enum Scan<'a> {
     /// All of them are there, up to here.
     Whole(usize),

@@ -1,4 +1,4 @@
-//! What each command means: from its words to a verb, an answer, or a question to the node.
+//! The meaning of each command: from its arguments to a verb, a reply, or a request to the node.
 //!
 //! ```text
 //!   SET k v NX         -> Verb::Store { mode: Add }     form Set
@@ -33,13 +33,13 @@ pub(super) struct Call<'s, 'a> {
     pub request: &'a [u8],
     /// It stands in a line.
     pub is_line: bool,
-    /// What the node is told to allow.
+    /// The node's options.
     pub options: Options,
-    /// What the conversation is at.
+    /// The state of the connection.
     pub conversation: &'s mut Conversation,
 }
 
-/// What becomes of a command.
+/// The action that a command leads to.
 #[derive(Debug)]
 pub(super) enum Action<'a> {
     /// For the shard.
@@ -236,7 +236,7 @@ pub(super) fn unwatch<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     }
 }
 
-/// What a client listens to from now on, or no more.
+/// Plans a client's request to subscribe or unsubscribe.
 fn listen<'a>(call: &Call<'_, 'a>, kind: ChannelKind, listens: bool) -> Planned<'a> {
     let channels = Channels { kind, listens, words: call.request, is_line: call.is_line };
     Ok(Action::Control(Control::Channels(channels), Form::Raw))
@@ -299,7 +299,7 @@ pub(super) fn client_reply<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     }
 }
 
-/// What has subcommands is not asked for itself.
+/// Refuses a command that has subcommands and is called without one.
 pub(super) fn container<'a>(_: &mut Call<'_, 'a>) -> Planned<'a> {
     Err(Refusal::Arity)
 }

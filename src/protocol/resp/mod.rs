@@ -89,7 +89,7 @@ enum Quiet {
     Yes,
 }
 
-/// What becomes of commands.
+/// The transaction state: whether commands are executed or queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Queue {
     /// They are executed.
@@ -112,7 +112,7 @@ enum Stage {
     Call(calls::Scanned),
 }
 
-/// What is left of a command that is taken key by key.
+/// The remainder of a command that is parsed key by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Keys {
     row: u8,
@@ -226,7 +226,7 @@ impl Conversation {
     }
 }
 
-/// What others are told of a conversation.
+/// The state of a connection that other clients see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
     /// It speaks RESP3.
@@ -238,7 +238,7 @@ pub struct Told {
 }
 
 impl Conversation {
-    /// What others are told of it.
+    /// The state that other clients see.
     pub(super) fn told(&self) -> Told {
         let queued = match self.queue {
             Queue::No => None,
@@ -668,7 +668,7 @@ fn key_step<'a>(
     }
 }
 
-/// What is where a value should be.
+/// The input at the position where a value is expected.
 enum ValueStart<'a> {
     /// The value, and where the next argument starts.
     Value(Value<'a>, usize),
@@ -693,7 +693,7 @@ fn value_at<'a>(session: &Session, front: &Front<'a>, at: usize, key_bytes: usiz
         return match front.long {
             Long::Ahead => ValueStart::Body(Step::Body { head: start, body: length, tail: 2 }),
             Long::Here(value, _) => ValueStart::Value(value, start),
-            // What is to be dropped is known to who has found no memory.
+            // The caller that found no memory knows how many bytes to drop.
             Long::Lost => ValueStart::Dropped(0, start, 0),
         };
     }
@@ -857,7 +857,7 @@ fn perform<'a>(
     }
 }
 
-/// What a client that speaks in lines is told of what only frames can say.
+/// The error for an inline command that only an array could express.
 const LINE_REFUSED: &str =
     "ERR a line with escapes between quotes, or with a word above 16 KiB, is not understood here; send an array";
 const ARGUMENT_REFUSED: &str = "ERR an argument that is no value is longer than 16 KiB, or the request than 64 KiB";

@@ -14,7 +14,7 @@ use crate::command::Reply;
 use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, call_bytes_max};
 use crate::protocol::{Session, State, Step};
 
-/// What the front of the input is.
+/// The request at the front of the input.
 pub(crate) enum Preview<'a> {
     /// A request of `count` words. `words` lacks the last one if that is a long value, which is received elsewhere.
     Request { words: &'a [u8], is_line: bool, count: usize },

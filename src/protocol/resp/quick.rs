@@ -76,7 +76,7 @@ pub(crate) fn parse_call<'a>(session: &mut Session, input: &'a [u8]) -> Option<(
     let count = u32::from(count - b'0');
     let (name, mut at) = short_word(input, NAME_AT)?;
     let (number, spec) = session.options.registry.find_quick(name)?;
-    // What the table has, it takes where it has few enough words.
+    // A command of the table is left to the table, if it has few enough arguments.
     let is_taken = |row: &table::Row| row.words_max == 0 || count <= 1 + u32::from(row.words_max);
     if !fits_arity(spec.arity, count as usize) || table::find(name).is_some_and(is_taken) {
         return None;

@@ -25,7 +25,7 @@ pub struct Row {
     pub name: &'static str,
     /// How many words, the name included; of a negative number at least as many as it says.
     pub arity: i8,
-    /// What it does, as clients are told: the lower bits of [`flag`].
+    /// The command's flags, as clients see them: the lower bits of [`flag`].
     pub flags: u16,
     /// Which words are keys.
     pub keys: Keys,
@@ -40,13 +40,13 @@ pub struct Row {
     pub group: &'static str,
     /// The release of Redis that has it first.
     pub since: &'static str,
-    /// What it does, in a sentence.
+    /// A description in one sentence.
     pub summary: &'static str,
     /// The source of the fields that describe the command.
     pub(crate) definition: &'static Definition,
 }
 
-/// What becomes of a command whose words are there.
+/// Plans the action for a command whose arguments have arrived.
 pub(super) type Plan = for<'a> fn(&mut Call<'_, 'a>) -> Result<Action<'a>, Refusal>;
 
 /// Which words are keys: the first, the last (negative from the end), and every how many. 0 for none.

@@ -1,4 +1,4 @@
-//! What a request looks like on the wire: headers, arguments with their lengths, words of a line.
+//! The wire format of a request: headers, arguments with their lengths, words of a line.
 //!
 //! ```text
 //!   *3\r\n $3\r\nSET\r\n $1\r\nk\r\n $5\r\nhello\r\n        framed: a count, then each argument behind its length
@@ -67,7 +67,7 @@ impl Fault {
     }
 }
 
-/// What a header is, as far as it has come.
+/// The result of parsing a header, as far as it has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Header {
     /// This number, and where the header ends.

@@ -70,7 +70,7 @@ pub(super) struct ClientState {
     pub unfinished: Option<Box<postponed::Unfinished>>,
     /// The loads that the next request waits for.
     pub preload: Option<Box<super::redis::upstream::Preload>>,
-    /// What a Redis client has done with ordered keys.
+    /// A Redis client's state for ordered databases.
     pub ordered: Option<Box<super::ordered::Memory>>,
     /// Its subscriptions.
     pub listening: Option<Box<Listening>>,

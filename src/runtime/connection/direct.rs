@@ -103,7 +103,7 @@ pub(super) fn take_command(
     context: &mut Context,
     output: &mut Buffer,
 ) -> bool {
-    // Whoever watches events gets them from the key's core, in order.
+    // Watchers get their events from the key's core, in order.
     if context.shard.observer.wants_glance() || !may_overtake(client, &command.key, &framing.head) {
         return false;
     }

@@ -34,7 +34,7 @@ use crate::runtime::core::upstream_writes;
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl};
 use crate::version::Version;
 
-/// What became of one command.
+/// The outcome of one command.
 pub(super) enum Outcome {
     Done,
     Blocked,
@@ -552,7 +552,7 @@ pub(super) fn await_control(
     Outcome::Done
 }
 
-/// What is remembered of a command that is sent elsewhere in this turn.
+/// The record of a command that is forwarded in this loop iteration.
 #[inline]
 pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
     let kind = Kind::of(framing.head.door(), &command.verb);

@@ -96,7 +96,7 @@ enum Conversation {
     Node(NodeState),
 }
 
-/// What a conversation wants of its socket after some bytes were handled.
+/// The next action that a connection needs from its socket after some bytes were handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     /// More bytes.
@@ -107,7 +107,7 @@ pub enum Flow {
     Closing,
 }
 
-/// What a conversation is at.
+/// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// Nothing has come so far.
@@ -603,7 +603,7 @@ impl Connection {
         self.client().into_iter().flat_map(|client| &client.listening).flat_map(|listening| listening.names())
     }
 
-    /// What others are told of it, if it speaks RESP.
+    /// The state that other clients see, if the connection speaks RESP.
     pub fn told(&self) -> Option<Told> {
         self.client()?.session.told()
     }

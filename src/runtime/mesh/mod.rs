@@ -7,8 +7,8 @@
 //!          --replies-->
 //! ```
 //!
-//! What a turn writes is published at its end, and a core that sleeps is woken then: each pair costs one shared line a turn.
-//! Most requests need no message at all: see `access`.
+//! A loop iteration publishes its writes at its end, and wakes a sleeping core then: each pair costs one shared line an iteration. Most
+//! requests need no message at all: see `access`.
 //!
 //! Lives here: the ends that a core holds. Not here: the queue itself (`queue`), what is in it (`record`), who
 //! reads it (`core::cross_core`).

@@ -77,7 +77,7 @@ pub struct Consumer {
     tail_seen: usize,
 }
 
-/// What becomes of a record that nobody has taken: called once, with its kind and payload, when both ends are gone.
+/// Disposes of a record that nobody has taken: called once, with its kind and payload, when both ends are gone.
 ///
 /// # Safety
 /// - Called for such records only, of the queue that it was given to.

@@ -1,4 +1,4 @@
-//! What travels between the cores of a node: commands, their replies, connections.
+//! The records that travel between the cores of a node: commands, their replies, connections.
 //!
 //! ```text
 //!   request:   | head: ticket, hash, verb, framing, lengths, what is large | key | words | value |        what is small
@@ -7,8 +7,8 @@
 //!   handover:  | a box with the connection                                  |
 //! ```
 //!
-//! What is received is a `Record`, which lets go of what it holds and leaves the queue when it is dropped. So does what nobody receives,
-//! when both ends of the queue are gone.
+//! The receiver gets a `Record`, which releases its contents and leaves the queue when it is dropped. So does a record that nobody
+//! receives, when both ends of the queue are gone.
 //!
 //! The owning core executes and encodes, so that the reply comes back as bytes of the client's protocol and the asking core only
 //! puts them in their place. Small values are copied into the record; larger ones go by pointer.
@@ -62,7 +62,7 @@ const HANDOVER: u32 = 3;
 /// Kind of a record that carries a plain request.
 const PLAIN: u32 = 4;
 
-/// What a command's record begins with.
+/// The head of a command's record.
 pub struct RequestHead {
     ticket: Ticket,
     repeated_since: Version,
@@ -86,7 +86,7 @@ enum Carried {
     Dropped(usize),
 }
 
-/// What a plain request's record begins with. It owns nothing, and is short: each cache line of a record moves between two cores.
+/// The head of a plain request's record. It owns nothing, and is short: each cache line of a record moves between two cores.
 #[derive(Clone, Copy)]
 pub(crate) struct PlainHead {
     ticket: Ticket,
@@ -101,7 +101,7 @@ pub(crate) struct PlainHead {
     exptime: Exptime,
 }
 
-/// What a reply's record begins with.
+/// The head of a reply's record.
 pub struct ReplyHead {
     ticket: Ticket,
     bytes: u32,
@@ -120,9 +120,9 @@ pub struct Handover {
     pub input: Vec<u8>,
     /// The node on the other side, if it is one.
     pub peer: Option<Box<Peer>>,
-    /// Who it is, if it had another core before.
+    /// The connection's identity, if it had another core before.
     pub identity: Option<Identity>,
-    /// What it counts as.
+    /// The service that the connection counts towards.
     pub service: ServiceId,
     /// Where the client is; `None` on a unix socket.
     pub address: Option<SocketAddr>,
@@ -152,7 +152,7 @@ pub struct Request<'a> {
     pub ticket: Ticket,
     /// Versions above this are of others, where a node that has gone away may have executed the command; 0 where none can have.
     pub repeated_since: Version,
-    /// What to do.
+    /// The command.
     pub command: Command<'a>,
     /// How to encode the reply.
     pub framing: Framing<'a>,

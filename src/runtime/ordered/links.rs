@@ -32,7 +32,7 @@ pub(in crate::runtime) struct Links {
     caller: Caller,
     members: BTreeMap<Node, Member>,
     open: BTreeMap<Node, Link>,
-    /// What a link may hold in each direction, in bytes.
+    /// Most bytes that a link may hold in each direction.
     held_bytes_max: usize,
     scratch: Box<[u8]>,
 }
@@ -193,5 +193,5 @@ const SILENT: &str = "it is silent";
 const SILENCE_MS: u64 = 2000;
 /// Most of one read, in bytes. The other links and the cores have their turn before the next one.
 const READ_BYTES: usize = 256 << 10;
-/// What may wait in a link beside the longest entry, in bytes.
+/// Most bytes that may wait in a link beside the longest entry.
 const BACKLOG_BYTES_MAX: usize = 256 << 20;

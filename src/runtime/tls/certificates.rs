@@ -33,7 +33,7 @@ pub(crate) struct Certificates {
     trouble: Mutex<Option<String>>,
 }
 
-/// What was made of the files.
+/// The configuration that was loaded from the files.
 struct Loaded {
     /// Of their bytes.
     digest: blake3::Hash,

@@ -45,9 +45,9 @@ use crate::sync::lock;
 pub(crate) const HANDSHAKE_S_MAX: u32 = 10;
 /// Cores whose handshakes one thread does.
 const CORES_PER_THREAD: usize = 4;
-/// What a hello gets on a port without TLS: the fatal alert handshake_failure.
+/// The response to a hello on a port without TLS: the fatal alert handshake_failure.
 pub(super) const NO_TLS_HERE: &[u8] = &[records::ALERT, 3, 3, 0, 2, 2, 40];
-/// What a request in plain HTTP gets where TLS is required.
+/// The response to a plain HTTP request where TLS is required.
 pub(crate) const NEEDS_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS; use https://\n";
 
@@ -96,14 +96,14 @@ impl Clients {
     const ALL: [Self; 3] = [Self::No, Self::Ask, Self::Must];
 }
 
-/// What one listener asks of its clients.
+/// One listener's requirements for its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub mode: Mode,
     pub clients: Clients,
 }
 
-/// What lies between a socket and its conversation.
+/// The TLS layer between a socket and its connection.
 pub(super) enum Layer {
     /// No byte has come yet.
     Undecided(Rule),
@@ -119,7 +119,7 @@ impl Layer {
     }
 }
 
-/// What the first bytes of a connection mean.
+/// The classification of the first bytes of a connection.
 pub(super) enum Opening {
     Hello,
     Plain,
@@ -186,7 +186,7 @@ pub(crate) struct Counts {
     pub failed: AtomicU64,
 }
 
-/// What a node with a certificate has.
+/// The TLS state of a node with a certificate.
 struct Serving {
     certificates: Arc<Certificates>,
     /// By the names of listeners; one that is missing has no TLS.

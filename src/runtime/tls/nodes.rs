@@ -32,7 +32,7 @@ use crate::peer::agreement::Offer;
 use crate::peer::handshake::{Identity, Local, MAGIC};
 use crate::peer::stream::Stream;
 
-/// What a caller sends ahead of its TLS hello. It begins as `MAGIC` does, so every port takes it for a node's.
+/// The bytes that a caller sends ahead of its TLS hello. They begin as `MAGIC` does, so every port takes them for a node's.
 const MAGIC_TLS: [u8; 8] = *b"\xb5pbc-tls";
 /// The code of an invitation, beside the handshake's 0 for a refusal and 1 for a step.
 const INVITATION: u8 = 2;

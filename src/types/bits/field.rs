@@ -89,7 +89,7 @@ impl Field {
         if self.is_signed { ((bits << unused) as i128) >> unused } else { (bits << unused >> unused) as i128 }
     }
 
-    /// What becomes of a number that may not fit; `None` if nothing may.
+    /// Applies the overflow rule to a number that may not fit; `None` if the rule is to fail.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
         let (least, greatest) = self.ends();
         match overflow {

@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 /// Reads a time to wait, in milliseconds; `None` for ever.
 ///
 /// # Errors
-/// What is no time, or one beyond all clocks.
+/// The argument is not a timeout, or is out of range.
 pub fn patience_ms(word: &[u8], now: Timestamp) -> Result<Option<u64>, Fault> {
     let seconds = parse_double(word).ok_or(Fault::Line("ERR timeout is not a float or out of range"))?;
     let ms = (seconds * 1000.0).ceil();
@@ -69,7 +69,7 @@ impl<'a> Several<'a> {
 /// Reads a count that may be 0.
 ///
 /// # Errors
-/// What is none.
+/// The argument is not an integer, or is negative.
 pub fn count(word: &[u8]) -> Result<usize, Fault> {
     let count = parse_integer(word).and_then(|count| usize::try_from(count).ok());
     count.ok_or(Fault::Line("ERR value is out of range, must be positive"))
@@ -78,7 +78,7 @@ pub fn count(word: &[u8]) -> Result<usize, Fault> {
 /// Reads the numbers of a first and a last element, of which negative ones count from the end.
 ///
 /// # Errors
-/// What is no number.
+/// An argument is not an integer.
 pub fn bounds(first: &[u8], last: &[u8]) -> Result<[i64; 2], Fault> {
     let [first, last] = [first, last].map(|word| parse_integer(word).ok_or(Fault::NO_INTEGER));
     Ok([first?, last?])

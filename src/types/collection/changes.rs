@@ -1,4 +1,4 @@
-//! What changes in a large collection, as other nodes are told of it that have the same one.
+//! The changes to a large collection, as they are sent to other nodes that have the same collection.
 //!
 //! ```text
 //!   HSET h name Ann  -->  | write, 2 | name | Ann |          LPOP l   -->  | remove, 2 | 0 | 1 |
@@ -22,7 +22,7 @@ use crate::limits::{CHANGES_BYTES_MAX, changes_bytes_max};
 
 old_paths!(types::collection::changes);
 
-/// What takes place.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Action {
@@ -116,7 +116,7 @@ impl Changes {
         }
     }
 
-    /// What others are to be told; `None` if all of the collection is to go.
+    /// The changes to send to other nodes; `None` if the whole collection must be sent.
     pub fn told(&self) -> Option<&[u8]> {
         self.is_told.then_some(&self.bytes)
     }
@@ -140,7 +140,7 @@ pub fn write(output: &mut Vec<u8>, deed: Action, entries: u8, pieces: &[&[u8]]) 
 /// A change as it was told.
 #[derive(Clone, Debug)]
 pub struct Change<'a> {
-    /// What takes place.
+    /// The kind of the change.
     pub deed: Action,
     /// All entries.
     pub bytes: &'a [u8],

@@ -113,7 +113,7 @@ pub(super) fn score(bytes: &[u8]) -> f64 {
     }
 }
 
-/// What an entry is.
+/// The decoded value of an entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Entry<'a> {
     /// Bytes.
@@ -130,7 +130,7 @@ impl<'a> Entry<'a> {
     pub fn read(bytes: &'a [u8]) -> Self {
         let Some(length) = length(bytes) else { return Self::Text(&[]) };
         let magnitude = || match bytes[1..].first_chunk() {
-            // What is behind it is cut off.
+            // The mask cuts off the bytes after the entry.
             Some(chunk) => u64::from_le_bytes(*chunk) & (u64::MAX >> (72 - 8 * length)),
             None => bytes[1..length].iter().rev().fold(0, |number, &byte| number << 8 | u64::from(byte)),
         };
@@ -280,7 +280,7 @@ impl<'a> Packed<'a> {
         Self { head, head_bytes: 9, text: &[] }
     }
 
-    /// What is to be written, in two pieces.
+    /// The bytes to write, in two pieces.
     #[inline]
     pub fn parts(&self) -> [&[u8]; 2] {
         [&self.head[..usize::from(self.head_bytes)], self.text]

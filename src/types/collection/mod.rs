@@ -1,4 +1,4 @@
-//! What hashes, lists, sets and sorted sets are made of.
+//! The building blocks of hashes, lists, sets and sorted sets.
 //!
 //! ```text
 //!   up to 4 KiB   packed:  | count | element | element | ..            copied when it is changed
@@ -192,7 +192,7 @@ fn keep_space(page: Page) {
 
 /// A collection on its way out of its key and back.
 pub struct Edit<S: Structure> {
-    /// What is to be changed.
+    /// The collection to change.
     pub form: Form<S>,
     deadline: Deadline,
 }

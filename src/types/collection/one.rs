@@ -16,7 +16,7 @@ use super::run::{Layout, Run};
 use super::{PACKED_BYTES_MAX, Structure};
 use crate::call::{Content, Fault, Keys, Kind, Splice};
 
-/// What came of one element.
+/// The result of writing one element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum One {
     /// Nothing was done: take the long way.

@@ -5,7 +5,7 @@
 //!               ^ start                            ^ end
 //! ```
 //!
-//! What is added at an end, or taken from it, moves nothing; in the middle, the shorter side moves. A page that is full grows by a quarter, at
+//! Adding or removing at an end moves nothing; in the middle, the shorter side moves. A page that is full grows by a quarter, at
 //! the end where something was added, so that a byte is copied a few times only while a page fills.
 //!
 //! Lives here: bytes of a page, pages by number, what both take. Not here: what an element is (`run`), which page has it (`table`, `sequence`).
@@ -20,7 +20,7 @@ use crate::call::copy_pieces;
 /// Pages whose places are allocated together.
 const CHUNK_PAGES: usize = 128;
 
-/// What the system's allocator takes for a block: a head of 8 bytes, rounded up to 16.
+/// The memory that the system's allocator uses for a block: a head of 8 bytes, rounded up to 16.
 #[inline]
 pub const fn heap_bytes(size: usize) -> usize {
     if size == 0 {
@@ -114,7 +114,7 @@ impl Page {
         self.end - self.start as usize
     }
 
-    /// What it takes, beside the place of itself.
+    /// The page's heap memory, without the struct itself.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
         heap_bytes(self.space.len())
@@ -210,7 +210,7 @@ impl Pages {
         self.count
     }
 
-    /// What all of them take.
+    /// The heap memory of all pages.
     pub fn heap_bytes(&self) -> usize {
         self.heap_bytes + heap_bytes(self.chunks.capacity() * size_of::<Chunk>())
     }
@@ -269,7 +269,7 @@ impl Pages {
         self.chunks.pop().is_some()
     }
 
-    /// What `heap_bytes` must be, counted anew.
+    /// Recounts the value that `heap_bytes` must have.
     #[cfg(test)]
     pub fn counted_heap_bytes(&self) -> usize {
         let chunk_bytes = |chunk: &Chunk| chunk_bytes(chunk.len()) + chunk.iter().map(Page::heap_bytes).sum::<usize>();
@@ -280,7 +280,7 @@ impl Pages {
 /// Places of pages; those behind the last page are empty. Shared with snapshots, and copied when it changes meanwhile.
 type Chunk = Arc<[Page]>;
 
-/// What a chunk takes with its two counts, without the elements.
+/// The memory of a chunk with its two counts, without the elements.
 const fn chunk_bytes(places: usize) -> usize {
     heap_bytes(2 * size_of::<usize>() + places * size_of::<Page>())
 }
@@ -305,7 +305,7 @@ fn copy(chunk: &mut Chunk) {
 pub(super) struct Frozen {
     /// The weak references count the snapshots: one strong reference more means that the collection still has the chunk.
     chunks: Vec<(Chunk, Weak<[Page]>)>,
-    /// What a chunk takes with its elements, on average.
+    /// The average memory of a chunk with its elements.
     chunk_bytes: usize,
 }
 

@@ -29,7 +29,7 @@ pub trait Layout: Send + Sync + 'static {
     fn length(bytes: &[u8]) -> Option<usize>;
     /// Hash of what it is found by.
     fn hash(element: &[u8]) -> u64;
-    /// What sequences are sorted by in the first place.
+    /// The primary sort key of sequences.
     fn least(_element: &[u8]) -> f64 {
         0.0
     }

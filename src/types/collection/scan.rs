@@ -10,7 +10,7 @@ use super::entry::{Digits, Entry};
 use crate::call::{Answer, Fault, parse_integer};
 use crate::types::glob;
 
-/// What is asked for.
+/// The options of a scan.
 pub struct Scan<'a> {
     pattern: Option<&'a [u8]>,
     /// About how many elements.
@@ -20,7 +20,7 @@ pub struct Scan<'a> {
 /// Reads a cursor. As `strtoul` does, with which Redis reads it: nothing is 0.
 ///
 /// # Errors
-/// What is no number.
+/// The argument is not an integer that fits a cursor.
 pub fn cursor(word: &[u8]) -> Result<u64, Fault> {
     const INVALID: Fault = Fault::Line("ERR invalid cursor");
     let (is_negative, digits) = match word {
@@ -40,7 +40,7 @@ impl<'a> Scan<'a> {
     /// Reads the options behind the cursor.
     ///
     /// # Errors
-    /// What is none of them, and a count that is none.
+    /// An option is unknown or lacks its value, or the count is not a positive integer.
     pub fn parse(options: &[&'a [u8]]) -> Result<Self, Fault> {
         let mut scan = Self { pattern: None, count: 10 };
         for option in options.chunks(2) {

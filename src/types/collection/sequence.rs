@@ -8,7 +8,7 @@
 //!   pages    | element | element | ..                       about 1 to 2 KiB
 //! ```
 //!
-//! What is looked for is found by its number, or by what it is compared with, without touching pages that it is not in; with a million
+//! A search finds an element by its number, or by comparison, without touching pages that lack it; with a million
 //! elements there are some hundred groups. A page keeps its number for life, so that others can tell where an element is.
 //!
 //! Lives here: pages in order. Not here: pages themselves (`page`), what an element is (`run`), by what it is found otherwise (`zset`).
@@ -25,7 +25,7 @@ old_paths!(types::collection::sequence);
 /// Most slots of a group.
 const GROUP_SLOTS_MAX: usize = 64;
 
-/// What is known of a page without touching it.
+/// The summary of a page, readable without touching the page.
 #[derive(Clone, Copy)]
 struct Slot {
     page: u32,
@@ -106,7 +106,7 @@ impl<L: Layout> Sequence<L> {
                 (length, count) = (length + element.len(), count + 1);
             }
             if count == 0 {
-                break; // what is left is no element
+                break; // the remaining bytes are not an element
             }
             let (page, behind) = elements.bytes.split_at(length);
             let end = Position { slot: sequence.end().slot + usize::from(sequence.count > 0), ..sequence.end() };
@@ -127,7 +127,7 @@ impl<L: Layout> Sequence<L> {
         self.bytes
     }
 
-    /// What it takes, beside itself.
+    /// The sequence's heap memory, without the struct itself.
     pub fn heap_bytes(&self) -> usize {
         self.pages.heap_bytes()
             + self.slots_bytes

@@ -80,5 +80,5 @@ impl<L: Layout, S: Show> Source for Shown<L, S> {
     }
 }
 
-/// What the protocol adds to an element, about.
+/// The approximate number of bytes that the protocol adds to an element.
 const FRAMING_BYTES: usize = 8;

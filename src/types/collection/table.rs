@@ -77,7 +77,7 @@ impl<L: Layout> Table<L> {
         self.bytes
     }
 
-    /// What it takes, beside itself.
+    /// The table's heap memory, without the struct itself.
     pub fn heap_bytes(&self) -> usize {
         self.pages.heap_bytes()
     }

@@ -1,4 +1,4 @@
-//! What is known of a key beside its value.
+//! The metadata of a key.
 //!
 //! Redis tells either how long a key was not used or how often it is, by its policy of eviction; here both are known.
 //!

@@ -294,7 +294,7 @@ fn lrange(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     Ok(work.finish(rest))
 }
 
-/// What `LPOS` is asked for.
+/// The options of `LPOS`.
 struct Search {
     rank: i64,
     count: Option<usize>,

@@ -1,4 +1,4 @@
-//! What several sets have in common, together, or not.
+//! Intersection, union and difference of sets.
 //!
 //! ```text
 //!   SINTER   the members of the smallest set      that are in each other one

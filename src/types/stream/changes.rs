@@ -1,4 +1,4 @@
-//! What changes in a stream, as commands make it and as other nodes and the log are told of it. These bytes are stored: they never change.
+//! The changes to a stream, as commands make them and as other nodes and the log receive them. These bytes are stored: they never change.
 //!
 //! ```text
 //!   1 head      last id, greatest deleted id, entries added        6 group         name, last id, entries read + 1

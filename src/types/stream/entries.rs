@@ -126,7 +126,7 @@ impl Entries {
     }
 }
 
-/// What the entries in pages leave out.
+/// The shared data that the entries in pages leave out.
 #[derive(Clone, Default)]
 struct Dictionary {
     /// No entry has fewer milliseconds.

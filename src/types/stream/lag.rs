@@ -11,7 +11,7 @@ use super::changes::Progress;
 use super::id::Id;
 use super::packed::Head;
 
-/// What the counts of a group follow from.
+/// The inputs from which the counts of a group are computed.
 pub(super) struct Counts {
     head: Head,
     first: Id,

@@ -18,7 +18,7 @@ use super::numbers::{Output, Reader};
 use crate::call::Content;
 use crate::types::collection::run::Run;
 
-/// What a stream knows beside its entries. It outlives them.
+/// The metadata of a stream. It outlives the entries.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Head {
     /// The next entry gets a greater id.

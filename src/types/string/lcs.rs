@@ -13,7 +13,7 @@ use super::{is, text};
 use crate::call::{Answer, Done, Fault, Keys, Work, parse_integer};
 use crate::limits::LCS_CELLS_MAX;
 
-/// What is asked for.
+/// The options of `LCS`.
 #[derive(Default)]
 struct Wanted {
     length: bool,

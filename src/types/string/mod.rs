@@ -9,7 +9,7 @@
 //!   LCS a b IDX               lcs         what two values have in common
 //! ```
 //!
-//! What a memcached door wrote is a string with client flags. A command that changes a value keeps them and the time at which it ends; one
+//! A memcached client writes a string with client flags. A command that changes a value keeps them and the time at which it ends; one
 //! that sets it anew writes flags 0 and, if nothing else is asked for, no end.
 //!
 //! Lives here: the commands of the group "string". Not here: bits (`bits`), HyperLogLog (`counts`), expiry of keys of any type (`keys`).
@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[Definition] = &[
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
 const QUICK_WRITE: u32 = WRITE | flag::FAST;
 
-/// What `OBJECT ENCODING` says of a string: Redis' words for how it would keep it.
+/// The reply of `OBJECT ENCODING` for a string: Redis' name for how it would store the value.
 fn encoding(value: &Content<'_>) -> &'static str {
     match value {
         Content::Packed(bytes) if bytes.len() <= 20 && parse_integer(bytes).is_some() => "int",
@@ -111,11 +111,11 @@ fn encoding(value: &Content<'_>) -> &'static str {
 pub(super) struct Text<'k> {
     /// Its bytes.
     pub bytes: &'k [u8],
-    /// What stays if they change.
+    /// The metadata that stays if the bytes change.
     pub kept: Kept,
 }
 
-/// What a command that changes a string leaves as it is.
+/// The metadata that a command keeps when it changes a string.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Kept {
     deadline: Deadline,
@@ -391,7 +391,7 @@ fn getex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     Ok(Done::Answered)
 }
 
-/// What is no string is answered as if it were not there.
+/// A key that holds another type is answered as if it did not exist.
 fn mget(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     work.answer.array(words.len() - 1);
     for key in &words[1..] {

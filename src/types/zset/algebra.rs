@@ -1,4 +1,4 @@
-//! What several sorted sets have in common, together, or not. Plain sets take part with the score 1.
+//! Intersection, union and difference of sorted sets. Plain sets take part with the score 1.
 //!
 //! ```text
 //!   ZUNION 2 a b WEIGHTS 2 3     score = 2 * that in a + 3 * that in b; AGGREGATE MIN or MAX take one of them
@@ -80,7 +80,7 @@ struct Query<'a> {
     most: usize,
 }
 
-/// What a command may be told.
+/// The form of a command, which decides the options that it accepts.
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
     Shown,

@@ -191,7 +191,7 @@ fn answer_element(answer: &mut Answer<'_>, element: &[u8], has_scores: bool) {
     }
 }
 
-/// What `ZADD` may and may not do.
+/// The options of `ZADD`.
 #[derive(Clone, Copy, Default)]
 struct Adding {
     only_new: bool,
@@ -267,7 +267,7 @@ fn add(work: &mut Work<'_>, words: &[&[u8]], adding: Adding) -> Result<Done, Fau
         if pairs.len() == 2 { &[parse(pairs)?] } else { &pairs.chunks_exact(2).map(parse).collect::<Result<Vec<_>, _>>()? };
     let members = || pairs.chunks_exact(2).map(|pair| pair[1]).zip(scores.iter().copied());
 
-    // What it does to the first member that it does something to, and the score that INCR answers with; this member as it is.
+    // Finds the first member that the command changes: `last` is its new score, the reply of INCR, and `known` is the member as it is.
     let (mut is_there, mut last, mut known) = (false, Ok(None), None);
     let is_any_changed = |zset: View<'_, Ranking>| {
         is_there = true;

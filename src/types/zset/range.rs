@@ -21,7 +21,7 @@ use crate::types::collection::{Edit, View};
 use super::ranking::{Bound, Edge, Ranked as _, RankedEdit as _, Ranking};
 use super::{answer_element, answer_head, save, see};
 
-/// What the bounds of a range are.
+/// The kind of a range's bounds.
 #[derive(Clone, Copy, PartialEq)]
 enum By {
     Rank,
@@ -82,7 +82,7 @@ impl<'a> Span<'a> {
     }
 }
 
-/// What is asked for.
+/// The arguments of a range command.
 struct Query<'a> {
     key: &'a [u8],
     span: Span<'a>,

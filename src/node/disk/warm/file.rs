@@ -26,7 +26,7 @@ use crate::runtime::os::sys;
 /// An open memory file.
 pub(super) struct StripedFile(File);
 
-/// What the head says of the rest of the file.
+/// The state of the file, according to its head.
 pub(super) enum Head {
     /// No node has used the file.
     New,

@@ -13,7 +13,7 @@ pub struct Access {
     pub at: i64,
     /// How far behind it the last one stands (negative: from the end), and every how many; `None` where a number tells.
     pub range: Option<(i64, i64)>,
-    /// What becomes of them.
+    /// The flags for the command's use of these keys.
     pub flags: Vec<&'static str>,
 }
 
@@ -59,7 +59,7 @@ pub(super) fn searches(row: &Spec) -> Vec<Search> {
     of(row.name, row.keys).into_iter().map(fixed).chain(movable).collect()
 }
 
-/// What becomes of the keys that [`Movable`] finds.
+/// The flags for the use of the keys that [`Movable`] finds.
 pub(super) fn movable_flags(row: &Spec) -> Vec<&'static str> {
     definitions::find(row.name).map_or("RW update", |definition| definition.movable_use).split_whitespace().collect()
 }

@@ -1,4 +1,4 @@
-//! What one client asks about the others: CLIENT LIST, INFO, KILL, UNBLOCK, PAUSE.
+//! The commands of one client about the others: CLIENT LIST, INFO, KILL, UNBLOCK, PAUSE.
 //!
 //! ```text
 //!   id=7 addr=127.0.0.1:5000 laddr=.. fd=9 name=web-1 age=3 idle=0 flags=N db=0 .. cmd=client|list user=default resp=2 lib-name=..

@@ -262,7 +262,7 @@ fn keys(registry: &Registry, words: &[&[u8]], with_flags: bool, answer: &mut Ans
 
 const INVALID: &str = "ERR Invalid arguments specified for command";
 
-/// What becomes of the keys of this very request.
+/// The flags for the use of the keys in this particular request.
 fn flags_of(name: &str, access: &Access, words: &[&[u8]]) -> Vec<&'static str> {
     let has = |options: &[&str]| words.iter().any(|word| options.iter().any(|own| word.eq_ignore_ascii_case(own.as_bytes())));
     match name {

@@ -33,7 +33,7 @@ use crate::runtime::connection::redis::identity::shown;
 use crate::runtime::shared::services::Services;
 use crate::types::glob;
 
-/// What `CONFIG SET` was told, by name.
+/// The values that `CONFIG SET` has set, by name.
 #[derive(Clone, Debug, Default)]
 pub struct Parameters {
     set: BTreeMap<&'static str, String>,
@@ -74,7 +74,7 @@ pub(crate) fn answer(
     Ok(())
 }
 
-/// What a setting is now, for a client whose database is at this place.
+/// The current value of a setting, for a client whose database has this id.
 fn value(node: &NodeState, redis: &RedisState, place: u8, setting: &Setting) -> String {
     match setting.shows {
         Shows::Live(get) => get(node, place),
@@ -100,7 +100,7 @@ fn set(node: &mut NodeState, redis: &mut RedisState, words: &[&[u8]]) -> Done {
     for (setting, text) in pairs {
         values.push((setting, setting.accept(&node.options, text).map_err(|why| failed(setting, &why))?));
     }
-    // What may still fail comes first, and of that `appendonly` last: it is the hardest to undo.
+    // Settings that may still fail come first, with `appendonly` last among them: it is the hardest to undo.
     values.sort_by_key(|(setting, _)| (!matches!(setting.effect, Effect::Fallible(_)), setting.name == "appendonly"));
     let mut applied: Vec<(&Setting, String)> = Vec::new();
     for (setting, new) in &values {

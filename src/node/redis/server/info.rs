@@ -71,7 +71,7 @@ impl History {
     }
 }
 
-/// What all sections are made of.
+/// The statistics that all sections are built from.
 struct Figures<'a> {
     node: &'a NodeState,
     redis: &'a RedisState,

@@ -180,7 +180,7 @@ fn histograms(node: &NodeState, redis: &RedisState, names: &[&[u8]], answer: &mu
     }
 }
 
-/// What Redis clients have asked for, in the order of the names, with the samples of how long it took.
+/// The commands that Redis clients have sent, in the order of their names, with samples of their latency.
 pub(crate) fn commands(node: &NodeState, redis: &RedisState) -> Vec<(&'static str, Count, Histogram)> {
     let specs = redis.registry.specs();
     let name = |number: usize| match specs.get(number) {

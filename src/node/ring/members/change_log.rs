@@ -19,7 +19,7 @@ pub struct LogLine {
     pub unix_ms: u64,
     /// Whose record has changed; empty for that of the ring.
     pub node: String,
-    /// What it was, and is.
+    /// The old and the new state.
     pub change: String,
 }
 

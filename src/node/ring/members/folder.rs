@@ -29,7 +29,7 @@ pub(in crate::node) fn peek_file(folder: &Path) -> Option<Saved> {
     file::decode(&fs::read(folder.join(FILE_NAME)).ok()?, unix_ms()).ok()
 }
 
-/// What the file in `--data_dir` says; `None` where there is none.
+/// Reads the file in `--data_dir`; `None` where there is none.
 ///
 /// # Errors
 /// It is there and cannot be read, or the folder cannot be written to: a sentence.

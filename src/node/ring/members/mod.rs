@@ -94,9 +94,9 @@ pub(crate) enum Source {
     Elsewhere,
 }
 
-/// What the actor is started with.
+/// The parameters of the actor.
 pub struct MembersConfig {
-    /// Who this node is.
+    /// This node's id.
     pub me: NodeId,
     /// With the record of this node in it.
     pub table: Table,
@@ -106,7 +106,7 @@ pub struct MembersConfig {
     pub setup: Arc<PeerSetup>,
     /// How a core takes part in a ring.
     pub options: ClusterOptions,
-    /// What the engine must know in a ring, but for this node's number.
+    /// The engine's replication settings, except for this node's number.
     pub replication: Replication,
     /// The node's memory, and what of it items may have in a ring, in bytes.
     pub arena: (Arc<Arena>, usize),
@@ -120,7 +120,7 @@ pub struct MembersConfig {
     pub removal_after_ms: u64,
 }
 
-/// What has come back from a node that was asked.
+/// A node's response to a comparison of tables.
 struct Compared {
     address: String,
     result: Result<PeerReply, AskError>,
@@ -278,7 +278,7 @@ impl Members {
         }
     }
 
-    /// What gossip knows of a node.
+    /// The reachability of a node, according to gossip.
     pub(crate) fn heard(&self, id: &NodeId) -> Reach {
         self.gossip.as_ref().map_or(Reach::Unknown, |gossip| gossip.reach(id))
     }
@@ -346,7 +346,7 @@ impl Members {
         }
     }
 
-    /// What this node tells of itself.
+    /// The statistics that this node reports about itself.
     pub(crate) fn own_figures(&self) -> NodeFigures {
         let limits = (self.begin.arena.0.limit_bytes(), self.pace());
         let reports = self.reports().unwrap_or_default();
@@ -496,7 +496,7 @@ impl Members {
     /// Others hear of what is new.
     fn spread(&mut self, before: &Table, source: Source) {
         if source == Source::Here {
-            // Who is removed while it runs would find out later.
+            // A node that is removed while it runs would otherwise find out later.
             let was_in = |record: &&Record| before.get(record.id.as_str()).is_some_and(|before| !before.state.is_terminal());
             let removed = self.begin.table.records().filter(|record| record.state == State::Removed && was_in(record));
             let there = removed.filter(|record| self.heard(&record.id) == Reach::Up).map(|record| record.address.clone());
@@ -579,7 +579,7 @@ impl Members {
         }
     }
 
-    /// What is to be done now and then.
+    /// Does the periodic work.
     fn look(&mut self) {
         let at = self.cores.shared.clock.at();
         self.cores.shared.services.set_may_have_other_ring(self.may_have_other_ring());
@@ -698,7 +698,7 @@ impl Members {
         self.begin.table.records().filter(|record| record.id != self.begin.me && !record.state.is_terminal())
     }
 
-    /// What the cores have heard under the view of the table, if all of them have that view.
+    /// The reports that the cores have received under the view of the table, if all of them have that view.
     pub(crate) fn reports(&self) -> Option<Reports> {
         let view = self.view.as_ref()?;
         let of_cores = self.cores.ask(|core| core.context.shard.cluster.as_ref().map(|cluster| cluster.reports()));

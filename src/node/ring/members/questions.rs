@@ -48,7 +48,7 @@ pub(super) enum Asker {
     Table(Vec<u8>, OnAnswer),
 }
 
-/// What was found out for somebody who asks.
+/// The results of a survey, for the caller that requested it.
 pub(super) struct Surveyed {
     asker: Asker,
     survey: Survey,

@@ -20,7 +20,7 @@ use crate::node::ring::status::Status;
 use crate::node::start::ending::{Ending, Endings};
 use crate::runtime::shared::Shared;
 
-/// What of the ring counts now, for whoever answers questions about it.
+/// The current state of the ring, for the code that answers requests about it.
 #[derive(Default)]
 pub struct RingState {
     pub(in crate::node) options: RingOptions,
@@ -155,12 +155,12 @@ impl RingState {
         self.view().zip(self.refusals.as_ref()).map_or_else(Vec::new, |(view, refusals)| refusals.known(&view))
     }
 
-    /// What is known of the ordered groups. Nobody holds it while waiting.
+    /// Locks the health of the ordered groups. Nobody holds the lock while waiting.
     pub(in crate::node) fn health(&self) -> MutexGuard<'_, Health> {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is wrong with them; nothing without an ordered database.
+    /// The problems of the ordered groups; empty without an ordered database.
     pub(in crate::node) fn groups_findings(&self, shared: &Shared) -> Vec<Finding> {
         shared.services.ordered.get().map_or_else(Vec::new, |_| self.health().findings())
     }

@@ -58,13 +58,13 @@ pub(crate) struct Standing {
     /// The same for upstreams.
     #[serde(skip)]
     pub upstreams_differ: Vec<String>,
-    /// What the members hold, where a change that concerns pins has asked.
+    /// The members' holdings, where a change that concerns pins has requested them.
     #[serde(skip)]
     pub holdings: super::pins::Holdings,
     /// Their limits, where a change has asked.
     #[serde(skip)]
     pub rooms: super::room::Rooms,
-    /// What they know of the ordered groups, where a status or a change has asked.
+    /// The members' status of the ordered groups, where a status or a change has requested it.
     #[serde(skip)]
     pub roll: Option<Roll>,
 }

@@ -23,7 +23,7 @@ use rustls::{ConnectionTrafficSecrets, ExtractedSecrets, ProtocolVersion};
 
 /// Most content of one record.
 pub(crate) const CONTENT_BYTES_MAX: usize = 16 << 10;
-/// What a record adds to its content, at most.
+/// Most bytes that a record adds to its content.
 pub(crate) const OVERHEAD_BYTES_MAX: usize = HEAD_BYTES + EXPLICIT_NONCE_BYTES + TAG_BYTES;
 /// The first byte of a record of the handshake, and so of a connection.
 pub(super) const HANDSHAKE: u8 = 22;
@@ -289,7 +289,7 @@ impl Records {
         self.key_life_bytes = self.key_life_bytes.saturating_sub((inner_bytes + TAG_BYTES) as u64);
     }
 
-    /// What the tag covers beside the ciphertext.
+    /// The additional data that the tag covers beside the ciphertext.
     fn aad(&self, head: &[u8; HEAD_BYTES], sequence: u64, inner_bytes: usize) -> ArrayVec<u8, 13> {
         if self.schedule.is_some() {
             return head.iter().copied().collect();

@@ -282,7 +282,7 @@ mod tests {
         registry
     }
 
-    /// What redis-server 7.0.15 has written; the last three are packed as it did before 7.0.
+    /// Bodies that redis-server 7.0.15 has written; the last three are packed as it did before 7.0.
     const BODIES: &[(Kind, &[u8], &str)] = &[
         (Kind::STRING, b"\x00\xc1\x39\x30", "12345"),
         (Kind::LIST, b"\x12\x01\x02\xc3\x18@X\x10X\x00\x00\x00\x04\x00\x81a\x02\x07\x01\xde\xd4\x02\xe0Fb\xe0<\x00\x01H\xff", LIST),

@@ -61,7 +61,7 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
     Ok(Done::Answered)
 }
 
-/// What a `RESTORE` is asked for.
+/// The options of a `RESTORE`.
 #[derive(Default)]
 struct Options {
     replaces: bool,

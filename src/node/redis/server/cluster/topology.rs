@@ -31,7 +31,7 @@ use crate::node::redis::keyspace::Keyspace;
 use crate::protocol::Protocols;
 use crate::runtime::shared::Shared;
 
-/// What a node tells of its ports for Redis clients, as JSON. Its address in the ring says the rest.
+/// A node's description of its ports for Redis clients, as JSON. Its address in the ring says the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::node) struct Card {
@@ -99,7 +99,7 @@ pub(in crate::node) struct Cards {
     known: Mutex<HashMap<String, Known>>,
 }
 
-/// What came of the last questions to a node.
+/// The result of the last requests to a node.
 struct Known {
     card: Option<Card>,
     asked: Instant,

@@ -1,4 +1,4 @@
-//! What settings show and do, where that takes more than a line.
+//! The values and effects of the settings that need more than a line.
 //!
 //! Values come here as `Takes::read` has written them, so numbers parse.
 //!

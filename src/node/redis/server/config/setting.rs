@@ -34,13 +34,13 @@ pub(super) struct Setting {
 /// Where `CONFIG GET` finds a value.
 #[derive(Clone, Copy)]
 pub(super) enum Shows {
-    /// What was set last, or this default.
+    /// The value that was set last, or this default.
     Remembered(&'static str),
     /// In the node. `CONFIG SET` keeps no copy, so this suits secrets too.
     Live(Get),
 }
 
-/// What `CONFIG SET` does with a value that has passed its checks.
+/// The action of `CONFIG SET` on a value that has passed its checks.
 #[derive(Clone, Copy)]
 pub(super) enum Effect {
     None,

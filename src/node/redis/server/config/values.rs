@@ -55,7 +55,7 @@ fn events(text: &str) -> Option<String> {
     Some(classes + &"nKEm".chars().filter(|letter| has(*letter)).collect::<String>())
 }
 
-/// What `A` stands for in `notify-keyspace-events`.
+/// The classes that `A` stands for in `notify-keyspace-events`.
 pub(super) const CLASSES: &str = "g$lshzxetd";
 
 #[cfg(test)]
