@@ -38,7 +38,7 @@ struct Row {
     x: f64,
     work: WorkOptions,
     load: LoadOptions,
-    /// What must be stored before, anew: whatever these commands are about.
+    /// The commands whose keys must be stored anew before this row runs.
     stored: Option<Mix>,
 }
 

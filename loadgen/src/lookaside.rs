@@ -33,7 +33,7 @@ pub struct Client {
     counts: Counts,
 }
 
-/// What came of a trace.
+/// The result of replaying a trace.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
     /// Reads.

@@ -1,4 +1,4 @@
-//! What this runs on: for the head of every record.
+//! A description of this machine, for the head of every record.
 
 use serde::Serialize;
 

@@ -81,7 +81,7 @@ fn measure(trace: &Trace, share: f64, options: &MissesOptions) -> Result<CurvePo
     Ok(point)
 }
 
-/// What a server is to be told so that it has the wanted resident memory when it is full of such values.
+/// Finds the memory option, in MiB, that gives a server the wanted resident memory when it is full of such values.
 fn calibrate(command: &str, trace: &Trace, sizes: &[u32], options: &MissesOptions) -> Result<u64, String> {
     let mut told = options.memory;
     for _ in 0..CALIBRATIONS {

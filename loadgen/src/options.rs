@@ -1,4 +1,4 @@
-//! What can be asked for on the command line. Underscore names are the main ones; dashes are accepted everywhere.
+//! The command-line options. Underscore names are the main ones; dashes are accepted everywhere.
 //!
 //! A help text is one line per option, in groups, with examples first: two screens of 25 lines. What a line has no room for is told
 //! by `loadgen explain` (`topics`).
@@ -260,7 +260,7 @@ pub struct Replay {
     pub run: Run,
 }
 
-/// What was used, examples, the options in groups, where to read on.
+/// The layout of a help text: usage, examples, the options in groups, further reading.
 const TEMPLATE: &str = "{about}.\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
 const MORE: &str = "--preset NAME stands for options of a published workload. Forms and names: `loadgen explain`";
 const RUN_EXAMPLES: &str = "  loadgen run --target 127.0.0.1:11211                 closed loop over 50 connections

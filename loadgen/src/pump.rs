@@ -24,7 +24,7 @@ use io_uring::{IoUring, cqueue, opcode};
 /// A connection of the pump. Stays valid until `Event::Closed`.
 pub type Token = u32;
 
-/// What happened in a turn.
+/// An I/O event of one loop iteration.
 #[derive(Debug)]
 pub enum Event {
     /// Bytes lie in a provided buffer: read them with [`Pump::bytes`], then give it back with [`Pump::release`].
@@ -38,14 +38,14 @@ pub enum Event {
     },
     /// The kernel has taken the whole message; its buffer comes back, for reuse.
     Sent {
-        /// Who sent.
+        /// The connection that sent.
         token: Token,
         /// The buffer that was given to `send`.
         buffer: Vec<u8>,
     },
     /// The connection is gone: closed by the peer (no error) or broken. Its token is free from the next turn on.
     Closed {
-        /// Who is gone.
+        /// The connection that has closed.
         token: Token,
         /// Why, if not an orderly end.
         error: Option<io::Error>,

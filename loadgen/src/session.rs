@@ -80,7 +80,7 @@ pub struct Session {
     pub stock: Option<u64>,
 }
 
-/// What was counted, and what ended it early, if anything did.
+/// The counts of a measurement, and the failure that ended it early, if any.
 pub struct Outcome {
     /// The counts.
     pub tally: Tally,
@@ -89,7 +89,7 @@ pub struct Outcome {
 }
 
 impl Client {
-    /// What a server says of itself; see `stats::read`.
+    /// Reads a server's statistics; see `stats::read`.
     pub fn stats(&self, target: &Target, sub_command: &str) -> Option<Stats> {
         stats::read(target, &self.access, self.protocol, sub_command)
     }

@@ -1,4 +1,4 @@
-//! What was counted: by one thread in one measurement, and merged over threads.
+//! The statistics of one thread in one measurement, and their merge over threads.
 //!
 //! Latencies are kept in nanoseconds, in HDR histograms of three digits, with the exact maximum beside them.
 

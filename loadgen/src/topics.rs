@@ -1,4 +1,4 @@
-//! What a help text has no room for, by topic: `loadgen explain`.
+//! The details that do not fit in a help text, by topic: `loadgen explain`.
 
 use crate::presets;
 

@@ -1,4 +1,4 @@
-//! What a server may answer: the ledger of this client's own writes, and the judge of every hit and miss.
+//! Verification of a server's replies: the ledger of this client's own writes, and the judge of every hit and miss.
 //!
 //! ```text
 //!   cell of a key (64 bits):  acknowledged serial 29 | issued serial 29 | deleted | refused | uncertain | temporary | written
@@ -34,15 +34,15 @@ pub struct Ledger {
     cells: Vec<AtomicU64>,
     /// The name under which this process writes.
     pub writer: u32,
-    /// What its counters must say next.
+    /// The next expected values of its counters.
     pub counters: Counters,
-    /// What its lists, sets and members of the ranking must answer.
+    /// The expected replies of its lists, sets and members of the ranking.
     pub collections: Collections,
     /// Other clients write the same keys: their values are accepted, age and loss are not judged.
     pub shared: bool,
 }
 
-/// What a read may find, noted when it is sent.
+/// The results that a read may have, noted when it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expectation(u64);
 
@@ -187,13 +187,13 @@ impl Expectation {
         Self(held << 1 | alone as u64)
     }
 
-    /// What `collection` was told.
+    /// The arguments that `collection` was called with.
     #[inline]
     pub fn of_collection(self) -> (u64, bool) {
         (self.0 >> 1, self.0 & 1 != 0)
     }
 
-    /// What was known of the key when the read was sent.
+    /// Describes the known state of the key when the read was sent.
     pub fn words(self) -> String {
         let Expectation(cell) = self;
         let state = if cell & DELETED != 0 { "a delete" } else { "a store" };
@@ -264,7 +264,7 @@ impl Collections {
     }
 }
 
-/// What counters must say next. One count at a time is in flight per counter, so that the answer is certain.
+/// The next expected values of counters. One count at a time is in flight per counter, so that the answer is certain.
 pub struct Counters {
     cells: Vec<AtomicU64>,
 }

@@ -21,7 +21,7 @@ use crate::servers::access::Link;
 use crate::tally::{Interval, Tally};
 use crate::work::arrivals::{Arrival, Arrivals};
 
-/// What a thread is told to do.
+/// A command to a worker thread.
 pub enum Order {
     /// Store every key of this thread's part once.
     Load,
@@ -46,7 +46,7 @@ pub struct Plan {
     pub requests_max: u64,
 }
 
-/// What a thread tells.
+/// A report from a worker thread.
 pub enum Message {
     /// So many keys more are stored or read.
     Progress(u32),
@@ -365,7 +365,7 @@ impl Worker {
     }
 }
 
-/// What is wrong when the ring cannot be made or entered.
+/// The error message when the io_uring cannot be created or entered.
 fn ring_words(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::ENOSYS | libc::EACCES) => {

@@ -164,7 +164,7 @@ fn a_password_is_given_in_each_protocol_that_has_a_login() {
 #[test]
 fn values_over_http_are_those_that_were_stored() {
     let node = Node::start();
-    // What is wrong ends the run with an error.
+    // A wrong value ends the run with an error.
     for options in ["--depth 4 --multi_get 5 --ratio get:6,set:2,delete:1,cas:1", "--no_load --value_size 20k --keys 200"] {
         let report = run(node.port, &format!("--protocol http {options}"));
         assert!(report["totals"]["requests"].as_u64().unwrap() > 100, "{options}");
@@ -274,7 +274,7 @@ fn both_sides_count_the_same() {
         let counted = report["commands"].as_array().unwrap().iter().find(|found| found["name"] == command).unwrap();
         let client = counted["quantiles"]["count"].as_f64().unwrap();
         let server = report["server_growth"][0][name].as_f64().unwrap();
-        // What was in flight at the end of the time counts for the server alone: 4 on each of 6 connections.
+        // Requests in flight at the end of the run count for the server alone: 4 on each of 6 connections.
         assert!(client <= server && server <= client + 100.0, "{command}: client {client}, server {server}");
     }
 }

@@ -10,7 +10,7 @@
 //!   lrange         a list that stands still                  all 100, in their order           100
 //! ```
 //!
-//! Whoever knows n knows the answer to the byte: that is compared, and nothing is parsed. Locks and streams are in `queues`.
+//! The state n gives the exact reply: the client compares bytes and parses nothing. Locks and streams are in `queues`.
 
 use super::elements::{STANDING, element};
 use super::queues;
@@ -75,7 +75,7 @@ impl Call {
     }
 
     /// Appends what brings the collection into a known state, and says how many commands that takes.
-    /// What is there may come from an earlier run.
+    /// The collection may hold elements of an earlier run.
     pub fn prepare(&self, key: &[u8], output: &mut Vec<u8>) -> usize {
         match self.kind {
             kind if kind.is_of_queues() => queues::prepare(kind, key, self.index, output),

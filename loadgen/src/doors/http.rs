@@ -6,7 +6,7 @@ use super::syntax::{decimal, garbage, line, number};
 use super::{Answer, Get, Step, Store};
 use crate::work::mix::Kind;
 
-/// What every head ends with.
+/// The end of every request head.
 const HEAD_END: &[u8] = b" HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 pub fn get_key(_: Get, key: &[u8], output: &mut Vec<u8>) {
@@ -40,7 +40,7 @@ fn request(start: &[u8], key: &[u8], output: &mut Vec<u8>) {
     output.extend_from_slice(HEAD_END);
 }
 
-/// What the head of an answer says.
+/// The parsed head of a response.
 #[derive(Default)]
 struct Head {
     status: u64,

@@ -73,7 +73,7 @@ pub struct Store<'a> {
     pub cas: Option<u64>,
 }
 
-/// What the front of the input holds.
+/// The result of parsing the front of the input.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// Not even one answer: more bytes are needed.

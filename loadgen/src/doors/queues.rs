@@ -1,4 +1,4 @@
-//! What job queues ask for, locks and streams: the bytes of each command, and the bytes that must answer it.
+//! Locks and streams, as job queues use them: the bytes of each command, and the bytes that must answer it.
 //!
 //! ```text
 //!                of what                                 right answer                          state n, and then

@@ -370,7 +370,7 @@ fn record(tally: &mut Tally, flight: Flight, open_loop: bool, now: u64) {
 /// Ends a command on a collection that holds so many elements now, `None`: not known.
 fn finish_call(ledger: &Ledger, kind: Kind, wanted: Wanted, held: Option<u32>) {
     let (collections, (_, alone)) = (ledger.collections.of(kind), wanted.expected.of_collection());
-    // Who only read what stands still holds it now if it is to be made anew.
+    // A read of a stable collection has not locked it. It locks it now if the collection must be rebuilt.
     if alone || held.is_none() && collections.begin(wanted.index).is_some() {
         collections.finish(wanted.index, held.map(u64::from));
     }

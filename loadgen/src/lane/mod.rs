@@ -1,4 +1,4 @@
-//! What one thread of the client knows, without its ring: connections and requests in flight.
+//! The state of one client thread, without its io_uring: connections and requests in flight.
 //!
 //! ```text
 //!   connection:  outbox -> (pump) -> server -> (pump) -> inbox, only what was cut
@@ -29,15 +29,15 @@ use crate::work::keys::KeyPicker;
 use crate::work::mix::Kind;
 use crate::work::values::ValueMaker;
 
-/// What a thread is made from.
+/// The parameters of a thread.
 pub struct Setup {
     /// Number of this thread among `threads_count`.
     pub thread: u32,
     /// How many threads there are.
     pub threads_count: u32,
-    /// What to ask for.
+    /// The workload.
     pub work: Arc<Work>,
-    /// What was written.
+    /// The record of this client's writes.
     pub ledger: Arc<Ledger>,
     /// The protocol.
     pub door: Door,
@@ -110,7 +110,7 @@ pub struct Wanted {
     pub index: u32,
     /// Of a write: its serial.
     pub serial: u32,
-    /// What the ledger knew when the request was sent.
+    /// The ledger's state when the request was sent.
     pub expected: Expectation,
 }
 
@@ -134,13 +134,13 @@ enum FollowUp {
 
 /// Everything of a thread but its ring.
 pub struct Lane {
-    /// What the thread was made from.
+    /// The parameters of the thread.
     pub setup: Setup,
     /// Its connections.
     pub connections: Vec<Connection>,
     /// From the pump's names to connections.
     pub by_token: Vec<usize>,
-    /// What was counted.
+    /// The thread's statistics.
     pub tally: Tally,
     /// The current second.
     pub interval: Interval,

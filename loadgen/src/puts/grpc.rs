@@ -28,7 +28,7 @@ const FIRST_FIELDS: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x41\x04etcd\x
 /// The same by index, as a real client sends them.
 const LATER_FIELDS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
 
-/// What a connection begins with. Its window takes the answers to 20 million calls.
+/// The connection preface. Its window takes the answers to 20 million calls.
 pub fn preface() -> Vec<u8> {
     let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     frame(SETTINGS, 0, 0, &[], &mut output);

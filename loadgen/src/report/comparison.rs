@@ -46,7 +46,7 @@ pub struct Column {
 /// A figure of a sample.
 pub type Figure = fn(&Sample) -> f64;
 
-/// What one server did in one round.
+/// The measurements of one server in one round.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
     /// Requests per second of wall time.

@@ -54,7 +54,7 @@ pub struct CurvePoint {
 pub struct CurveServer {
     /// Misses per read.
     pub misses: f64,
-    /// What the server was told as {mib}.
+    /// The value that the server got for {mib}.
     pub told_mib: u64,
     /// Resident memory at the end of the trace, in MiB.
     pub resident_mib: f64,

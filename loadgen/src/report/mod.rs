@@ -155,7 +155,7 @@ pub struct Sweep {
     pub over: String,
     /// The measurements, in the order in which they were made.
     pub points: Vec<Point>,
-    /// What was looked for, if anything was.
+    /// The result of the search, if there was one.
     pub found: Option<String>,
 }
 
@@ -164,7 +164,7 @@ pub struct Sweep {
 pub struct Point {
     /// The parameter's value.
     pub x: f64,
-    /// What was measured.
+    /// The measurements.
     pub report: Report,
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// What to draw.
+/// The data and the labels of a plot.
 pub struct Plot<'a> {
     /// Above the plot.
     pub title: &'a str,

@@ -56,7 +56,7 @@ pub fn run(report: &Report) -> String {
     text
 }
 
-/// What went wrong without being a fault, or nothing.
+/// Lists the problems that are not faults; empty if there were none.
 fn wrongs(totals: &Totals) -> String {
     let mut text = String::new();
     let mut line = |count: u64, words: &str| {
@@ -131,7 +131,7 @@ pub fn comparison(comparison: &Comparison) -> String {
     text + &faults(&comparison.faults, &[])
 }
 
-/// What is compared.
+/// Lists the compared commands, each with its letter.
 pub fn compare_head(commands: &[String]) -> String {
     let line = |(number, command): (usize, &String)| format!("{}: {command}\n", (b'A' + number as u8 % 26) as char);
     commands.iter().enumerate().map(line).collect()
@@ -204,7 +204,7 @@ fn server_busy(sample: &Sample) -> f64 {
     sample.server_busy
 }
 
-/// What a comparison shows of each sample: name, value, digits.
+/// The statistics that a comparison shows of each sample: name, value, digits.
 pub const FIGURES: [(&str, Figure, usize); 17] = [
     ("requests per CPU second", |sample| 1e6 / sample.server_cpu_us, 0),
     ("server CPU per request, us", |sample| sample.server_cpu_us, 3),
@@ -234,7 +234,7 @@ pub fn curves(curves: &Curves) -> String {
     compare_head(&curves.commands) + &traces.collect::<String>()
 }
 
-/// What a trace holds, and the head of its table.
+/// A summary of a trace, and the head of its table.
 pub fn curve_head(curve: &Curve, all: &Curves) -> String {
     let Curve { trace, reads, objects, first_reads, .. } = curve;
     let mut text = format!(

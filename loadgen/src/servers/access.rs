@@ -1,4 +1,4 @@
-//! What a guarded server asks for before its first request: a handshake of TLS, a password.
+//! The steps that a protected server requires before the first request: a TLS handshake, a password.
 //!
 //! ```text
 //!   connect:  socket -> handshake -> login          blocking, within a time limit

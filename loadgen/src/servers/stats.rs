@@ -1,5 +1,5 @@
-//! What the server says of itself: its `stats`, asked over a connection of our own in the text protocol.
-//! A Redis server is asked for INFO instead, whose figures get memcached's names.
+//! The server's own statistics: its `stats`, requested over a separate connection in the text protocol. A Redis server is asked
+//! for INFO instead, whose statistics get memcached's names.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

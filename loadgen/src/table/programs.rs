@@ -19,7 +19,7 @@ pub enum Role {
     Echo,
 }
 
-/// What a server asks of its clients.
+/// The protection that a server requires of its clients.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Guard {

@@ -73,8 +73,7 @@ impl Arrivals {
         self.next as u64
     }
 
-    /// What is still due now waits for the server, not for this client.
-    /// Notes that what is still due could not be sent at its time.
+    /// Notes that the requests that are still due could not be sent on time. They now wait for the server, not for this client.
     pub fn mark_waiting(&mut self) {
         for entry in self.due.iter_mut().rev() {
             if !entry.1 {

@@ -63,7 +63,7 @@ pub enum Kind {
     Prepare,
 }
 
-/// What a command is about. Each of these has keys of its own.
+/// The kind of data that a command works on. Each of these has keys of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// Items: the keys of the run.
@@ -239,7 +239,7 @@ impl Kind {
         KINDS.iter().chain(&PARTS).find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }
 
-    /// What it is about.
+    /// The kind of data that the command works on.
     #[inline]
     pub fn subject(self) -> Subject {
         match self {
@@ -295,7 +295,7 @@ const KINDS: [(&str, Kind); 19] = [
     ("xrange", Kind::Xrange),
     ("xreadgroup", Kind::Xreadgroup),
 ];
-/// What those need beside themselves.
+/// The auxiliary commands that those need.
 const PARTS: [(&str, Kind); 6] = [
     ("gets", Kind::Gets),
     ("counter_set", Kind::CounterSet),

@@ -1,4 +1,4 @@
-//! What is asked of the server: which key, which value, which command. No I/O, no clock; seeded.
+//! The workload: which key, which value, which command. No I/O, no clock; seeded.
 
 pub mod arrivals;
 pub mod keys;

@@ -152,7 +152,7 @@ impl Trace {
     }
 }
 
-/// What `read` makes of the contents of a packed file.
+/// Decompresses a file with `program`, and parses its contents with `read`.
 fn unpacked(program: &str, file: File, read: impl FnOnce(&mut dyn Read) -> Result<Trace, String>) -> Result<Trace, String> {
     let mut command = Command::new(program);
     command.args(["--decompress", "--stdout"]).stdin(file).stdout(Stdio::piped());

@@ -53,7 +53,7 @@ pub struct Band {
     pub weight: f64,
 }
 
-/// What a value says about itself.
+/// The metadata that a value carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Label {
     /// The process that wrote it; 0 in the short forms, which have no room.
