@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// What a file held.
+/// The earlier contents of a file.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct Entry {
     /// The file, below the root.
@@ -55,7 +55,7 @@ impl Record {
         Ok(Self { path: path.to_owned(), entries })
     }
 
-    /// What is remembered, in the order of the writes.
+    /// The recorded entries, in the order of the writes.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
@@ -102,7 +102,7 @@ impl Record {
     }
 }
 
-/// What is to be written to have a text again: of a choice, such as `always [madvise] never`, the chosen word.
+/// The text to write in order to restore a file: of a choice, such as `always [madvise] never`, the chosen word.
 pub fn chosen_word(text: &str) -> &str {
     let chosen = text.split_whitespace().find_map(|word| word.strip_prefix('[')?.strip_suffix(']'));
     chosen.unwrap_or(text)
