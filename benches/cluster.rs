@@ -1,4 +1,4 @@
-//! What do several nodes cost that one does not: sending a command on, a second copy, the replay of hints, a change of the ring? Without sockets.
+//! The extra cost of a ring, without sockets: forwarding a command, a second replica, the replay of hints, a change of the ring.
 //!
 //! Unit: nanoseconds of CPU time per command or item, all nodes together, and items per second of one core. Workload: nodes of one core
 //! whose frames are handed over in memory, 16 frames at a time; 100-byte values, 16-byte keys, `ITEMS` (200,000) of them.
@@ -166,7 +166,7 @@ impl Bench {
             self.turn(to).handle_request(from, frame, &mut responses).unwrap();
             served.push(frame.head.id);
         });
-        // What waits for copies is answered when they are there: they are, after the next exchange between those two.
+        // A request that waits for replicas is answered once they are stored: after the next exchange between the two nodes.
         while responses_count(&responses.bytes) < served.len() {
             self.settle(to, &mut responses);
         }

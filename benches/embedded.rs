@@ -1,4 +1,4 @@
-//! What does a get of an embedding program cost the core, and how long does the program wait?
+//! The cost of an embedding program's get to the core, and the time that the program waits.
 //!
 //! Unit: nanoseconds a get; the core's CPU time includes its spins, sleeps and wake-ups. Workload: one thread with 1, 16 or 256 gets in flight,
 //! `GETS` (3,000,000) hits of `KEYS` (100,000) values of 100 bytes on a lone node of one core. The thread calls `wait` for each answer, or

@@ -1,4 +1,4 @@
-//! What does a command cost in the engine, alone and in prefetched batches, warm and cold?
+//! The cost of a command in the engine, alone and in prefetched batches, warm and cold.
 //!
 //! Unit: nanoseconds of CPU time per command, best of the rounds; bytes per item. Workload: 16-byte keys, values of
 //! `PBCACHE_VALUE` (100) bytes, `PBCACHE_ITEMS` (100,000) items, uniform and zipf 0.99 keys. *lone* = a fence behind each command, as

@@ -1,4 +1,4 @@
-//! What does the way between two cores cost: the queue alone, from one thread to another?
+//! The cost of a hop between two cores: the queue alone, from one thread to another.
 //!
 //! Unit: nanoseconds per record (throughput: wall time over records, both threads busy), nanoseconds per round trip (one record
 //! there, one back, both sides look without sleeping). Workload: records of `BYTES` (160: a get with its head) bytes, published in

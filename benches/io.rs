@@ -1,4 +1,4 @@
-//! What do the sockets cost: the pump, stock glommio streams, and a bare io_uring echo that understands nothing?
+//! The cost of the sockets: the pump, stock glommio streams, and a bare io_uring echo that parses nothing.
 //!
 //! Unit and workload: those of `loadgen compare`, which does the measuring in alternating rounds: microseconds of server CPU time per
 //! request, 50 connections, 1 and 16 requests in flight, 100-byte values. `SECONDS` (3) a round, `ROUNDS` (3).

@@ -1,4 +1,4 @@
-//! What does a hit of a near cache cost?
+//! The cost of a hit in a near cache.
 //!
 //! Unit: nanoseconds per `get(key).wait()` with the drop of its `Arc`, on one thread. Workload: `KEYS` (1000) objects of 100 bytes on a
 //! lone node in this process, read in a scattered order, `READS` (20 million) times. A member and a front node run the same code for a hit.

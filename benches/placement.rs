@@ -1,4 +1,4 @@
-//! What does it cost to find the owners of a key on the ring?
+//! The cost of finding the owners of a key on the ring.
 //!
 //! Unit: nanoseconds of CPU time per `owners`, hash to owners, best of five passes. Workload: 16,384 hashes in a loop, so that lookups
 //! overlap as they do in a batch of requests; rings of 10 million buckets, of equal weights and of weights 1 to 4, and 4 zones. For the
@@ -132,7 +132,7 @@ fn starts() {
     }
 }
 
-/// What an 11th node moves, and what it costs to find out.
+/// Measures the buckets that an 11th node moves, and the cost of finding them.
 fn changes(buckets: u32, timed: bool) {
     let shape = Shape { nodes: 10, redundancy: 1, weights: 1, zones: 1 };
     let (old, new) = (Ring::new(shape.layout(buckets)), Ring::new(Shape { nodes: 11, ..shape }.layout(buckets)));

@@ -1,4 +1,4 @@
-//! What does each protocol cost per request, without sockets and without an engine?
+//! The cost of each protocol per request, without sockets and without an engine.
 //!
 //! Unit: nanoseconds of one core per request (per key for the read of 100 keys). Workload: 16-byte keys, 100-byte values, 16
 //! requests in a buffer that stays in the first-level cache. Aims: 20 ns to parse a get (with the hash of its key), 20 ns to

@@ -1,4 +1,4 @@
-//! What does a request cost from received bytes to the bytes of its reply, without sockets: on this core, and on another one?
+//! The cost of a request from received bytes to the bytes of its reply, without sockets: on this core, and on another one.
 //!
 //! Unit: nanoseconds of CPU time per request. Workload: 100-byte values, 16-byte keys, `ITEMS` (100,000) of them, uniform;
 //! pipelines of 1, 16 and 100 requests in one received piece; `REQUESTS` (2,000,000). *Two cores*: both driven by this thread, so

@@ -10,7 +10,7 @@ pub use zipf::Zipf;
 /// Longer values, of which the published ones have a few, are cut: the largest item is 1 MiB.
 pub const VALUE_BYTES_MAX: usize = 1 << 19;
 
-/// What is asked for.
+/// The requests of one run, and the memory of the cache.
 #[derive(Clone, Copy)]
 pub struct Workload {
     pub name: &'static str,
@@ -24,7 +24,7 @@ pub struct Workload {
     pub rate: u64,
     /// Values of these lengths instead, each key its own.
     pub sizes: Option<&'static Sizes>,
-    /// What memcached 1.6.18 misses, or a simulation of its rule where the clock is simulated.
+    /// The miss ratio of memcached 1.6.18, or of a simulation of its rule where the clock is simulated.
     pub anchor: f64,
 }
 
