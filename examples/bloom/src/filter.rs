@@ -139,7 +139,7 @@ impl Filter {
 
     /// Adds an empty layer; false if the filter would be longer than so many bytes.
     fn grow(&mut self, capacity: u64, rate: f64, bytes_max: usize) -> bool {
-        // What is optimal: the chance that a bit is set is one half.
+        // The optimal size: the chance that a bit is set is one half.
         let bits_each = -rate.ln() / std::f64::consts::LN_2.powi(2);
         let hashes = (bits_each * std::f64::consts::LN_2).ceil().clamp(1.0, HASHES_MAX) as u8;
         let length = (capacity as f64 * bits_each / 8.0).ceil().max(1.0);

@@ -50,7 +50,7 @@ const fn row(name: &'static str, arity: i8, flags: u32, run: Handler, summary: &
 
 /// Filters up to this length are copied when they change; longer ones have memory of their own, and change there.
 const COPIED_BYTES_MAX: usize = 4096;
-/// What RedisBloom makes of a filter that nobody has reserved.
+/// RedisBloom's error rate for a filter that nobody has reserved.
 const RATE: f64 = 0.01;
 const CAPACITY: u64 = 100;
 const EXPANSION: u32 = 2;

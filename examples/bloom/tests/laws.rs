@@ -1,4 +1,4 @@
-//! What every type of pbcache keeps to, tried on this one; and its answers.
+//! The invariants of every pbcache type, tested on this one; and its replies.
 //!
 //! Lives here: which commands are tried. Not here: the laws (`pbcache::types::type_laws`).
 
