@@ -1,4 +1,4 @@
-//! Who does not belong to a ring, and what comes of bytes that are no frames. Nobody else is hurt.
+//! Callers that do not belong to a ring, and bytes that are not frames. They harm nobody else.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -25,7 +25,7 @@ fn trouble(first: &[&str], second: &[&str]) -> String {
     };
     let _nodes = [ring::start(&addresses[0], &options(first)).unwrap(), ring::start(&addresses[1], &options(second)).unwrap()];
     let mut client = Client::new(TcpStream::connect(format!("{}:{PORT}", addresses[0])).unwrap());
-    // Whoever owns it: this node must ask the other one, and goes on alone.
+    // Whichever node owns the key, this node must ask the other one, and goes on alone.
     let answer = client.set("key");
     let index = client.stats("peers").iter().find(|(name, _)| name.ends_with(":trouble")).map(|(_, value)| value.clone());
     let read = client.get("key");
@@ -150,7 +150,7 @@ fn strangers_by_address_are_not_even_heard() {
     for number in 0..20 {
         assert_eq!(client.set(&format!("k{number}")), "STORED");
     }
-    // Whoever calls the second, as a client or as a node, is shown out without a word; the first answers both.
+    // The second node disconnects every caller, client or node, without a reply; the first answers both.
     let answer = |node: usize, bytes: &[u8]| {
         let mut caller = Client::new(TcpStream::connect(format!("{}:{PORT}", addresses[node])).unwrap());
         caller.send(bytes);

@@ -42,7 +42,7 @@ impl Client {
         (0..10_000).find(|later| self.core.connections[self.id as usize].is_overdue(self.second + later))
     }
 
-    /// What it is answered once it is overdue.
+    /// The reply that the client gets once it is overdue.
     fn time_out(&mut self) -> String {
         let mut output = Buffer::default();
         self.core.connections[self.id as usize].time_out(&mut self.core.context.shard.counters, &mut output);

@@ -115,7 +115,7 @@ impl Pair {
         });
     }
 
-    /// What a node answers to a command.
+    /// A node's reply to a command.
     fn ask(&mut self, index: usize, words: &[&str]) -> String {
         let mut request = format!("*{}\r\n", words.len());
         words.iter().for_each(|word| request += &format!("${}\r\n{word}\r\n", word.len()));
@@ -168,7 +168,7 @@ impl Pair {
         panic!("it never settles");
     }
 
-    /// What a node has of a key itself: its version and its elements, in their order where that means something.
+    /// A node's own replica of a key: its version and its elements, in their order where that means something.
     fn state(&mut self, index: usize, name: &str) -> Option<(u64, Vec<Vec<u8>>)> {
         let replica = self.nodes[index].engine.copy_of(&Key::new(name.as_bytes()), NOW)?;
         let packed = replica.value.to_vec();
@@ -340,7 +340,7 @@ fn is_mended(mistake: Option<Mistake>) -> bool {
     let first = view.owners(&mut OwnersCache::default(), view.ring.bucket(Key::new(b"hash").hash))[0];
     let node = &mut pair.nodes[1 - first.index()];
     node.cluster.as_mut().unwrap().options.mistake = mistake;
-    // What was never there, just newer than what is.
+    // A value that the key never had, with a version just above the stored one.
     let version = node.engine.copy_of(&Key::new(b"hash"), NOW).unwrap().version;
     let other = node.engine.copy_of(&Key::new(b"other"), NOW).unwrap();
     let bytes = other.value.to_vec();
@@ -357,7 +357,7 @@ fn changes_of_something_else_are_not_taken_over() {
     assert!(!is_mended(Some(Mistake::BaseIgnored)), "a planted mistake is not seen");
 }
 
-/// What a broken node might say about long collections: heads that are right, and nearly anything behind them.
+/// Frames that a broken node might send about long collections: valid heads, followed by nearly anything.
 #[test]
 fn no_words_about_parts_and_changes_harm_a_node() {
     let (mut pair, mut random) = (Pair::new(), Random(9));

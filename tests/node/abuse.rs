@@ -142,7 +142,7 @@ fn many_long_lines_at_once_are_refused_before_they_fill_the_memory() {
         // A connection that is refused may be closed before it has taken everything.
         let _ = client.stream.write_all(line.as_bytes());
     }
-    // What those that are not refused have sent may be held; the others hear of it, at the latest when no more can come.
+    // The node may hold the input of the clients that it accepts; the others get a refusal, at the latest when no more can come.
     let refusal = b"SERVER_ERROR out of memory reading request\r\n";
     let (mut refused, start) = (0, Instant::now());
     while refused <= 20 {

@@ -12,7 +12,7 @@ use support::wait::within;
 
 const GET: &str = "GET /k HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-/// What comes until the end, and whether the end is one: not a reset.
+/// Reads to the end of the stream; also returns whether the end was clean, not a reset.
 fn read_to_the_end(client: &mut Client) -> (String, bool) {
     let mut bytes = Vec::new();
     let clean = client.stream.read_to_end(&mut bytes).is_ok();

@@ -1,4 +1,4 @@
-//! What `tests/tools` does on machines that lack something: a folder of stubs is the whole `PATH`, so nothing else can be found.
+//! Tests of `tests/tools` on machines that lack something: a folder of stubs is the whole `PATH`, so nothing else can be found.
 //!
 //! ```text
 //!   machine/bin: cc git memcached ...    stubs that do nothing             one left out = that tool is missing
@@ -130,7 +130,7 @@ impl Machine {
 
     fn add(&self, tool: &str) {
         match tool {
-            // What is no command has a file too: for the header that cc finds, and for the modules that python3 finds.
+            // Tools that are not commands have a file too: for the header that cc finds, and for the modules that python3 finds.
             "cc" => self.put("cc", "[ -e \"$HAVE/libc\" ]"),
             "python3" => self.put("python3", "case $2 in *yaml) [ -e \"$HAVE/yaml\" ] ;; *) [ -e \"$HAVE/venv\" ] ;; esac"),
             _ => self.put(tool, ""),

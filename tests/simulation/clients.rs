@@ -34,7 +34,7 @@ const LONG_BYTES: std::ops::Range<u64> = 10_000..900_000;
 /// Keys of such values.
 const LONG_COUNT: u64 = 3;
 
-/// What was asked. Values by their names: see `value_of`.
+/// A client's request. Values by their names: see `value_of`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
     /// `exptime_s`: 0 for never.
@@ -72,7 +72,7 @@ impl Asked {
     }
 }
 
-/// What was answered.
+/// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
     /// Written, with this version.
@@ -86,7 +86,7 @@ pub enum Told {
     Exists,
     /// The fence.
     Flushed(u64),
-    /// What both counters of a pair are.
+    /// The values of both counters of a pair.
     Pair(u64, u64),
     /// Others came between: the first counter of a pair may be counted, and the second one not.
     Part,
@@ -108,7 +108,7 @@ pub struct Record {
     /// When the answer was there, and those of all requests before it.
     pub ended: Option<u64>,
     pub told: Option<Told>,
-    /// What was acknowledged: the version of a value, or of a tombstone; else 0.
+    /// The acknowledged version, of a value or of a tombstone; else 0.
     pub version: u64,
     /// Its coordinator died before the copies were sent, where a write is answered before that.
     pub may_be_lost: bool,
@@ -213,7 +213,7 @@ pub struct Clients {
     /// Since when two nodes may have answered for one key.
     pub unsound_since: Option<u64>,
     serial: u64,
-    /// Who died when, where a write is answered before its copies are sent.
+    /// The nodes that died, and when, where a write is acknowledged before its replicas are sent.
     deaths: Vec<(usize, u64)>,
     /// One of them had the only copy of what it owned.
     pub has_lost: bool,
@@ -545,7 +545,7 @@ impl Clients {
     }
 }
 
-/// What a delete that was just acknowledged has left. A node that is dead may have tombstones that nobody was told of.
+/// The version of the tombstone of a delete that was just acknowledged. A node that is dead may have tombstones that nobody was told of.
 fn greatest_tombstone(world: &mut World, key: &str) -> u64 {
     let mut greatest = 0;
     for node in (0..world.nodes.len()).filter(|&node| world.nodes[node].alive).collect::<Vec<_>>() {

@@ -1,4 +1,4 @@
-//! What clients were told of one key must fit into one order.
+//! The replies that clients got for one key must fit into one order.
 //!
 //! ```text
 //!   cluster of a value:   its write and all reads that returned it          A ends before B begins:   A comes before B
@@ -156,7 +156,7 @@ fn deleted_stays_away(key: &str, records: &[&Record], broken: &mut Vec<String>) 
     let deletes: Vec<&&Record> = sound()
         .filter(|record| record.asked == Asked::Delete && matches!(record.told, Some(Told::Deleted | Told::Absent)))
         .collect();
-    // What has a time to live is gone on one node and not yet on another, by their clocks: there a delete may find nothing.
+    // An item with a time to live expires on one node before another, by their clocks: there a delete may find nothing.
     let may_expire = |value: &str| {
         let gives_time = |record: &&Record| match &record.asked {
             Asked::Set { value: written, exptime_s } => *exptime_s > 0 && written == value,
@@ -258,7 +258,7 @@ fn tokens_come_once(key: &str, records: &[&Record], resets: bool, broken: &mut V
         if let Some(take) = back.filter(|take| take.sound == read.sound) {
             broken.push(format!("tokens-once: {key} has at {} what was taken at {:?}", read.begun, take.ended));
         }
-        // Whoever was told nothing, or takes just now, may have any of them.
+        // A take that got no reply, or is still running, may have any of them.
         let may_be_taken = |token: &str| {
             let began = takes.iter().filter(|take| !read.precedes(take));
             taken.contains_key(token)

@@ -1,4 +1,4 @@
-//! What must hold whatever happened.
+//! The invariants that must hold after any run.
 //!
 //! Lives here: the laws about nodes, each by name. Not here: laws about what one key was told (`histories`), what leads up to them (`main`).
 
@@ -15,7 +15,7 @@ use super::histories;
 use super::world::World;
 use crate::redis::typed;
 
-/// What a node has of a key in the end.
+/// A node's final replica of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
     pub version: u64,
@@ -65,7 +65,7 @@ impl World {
         })
     }
 
-    /// Who is not settled, and why.
+    /// Lists the nodes that are not settled, and why.
     pub fn unsettled(&self) -> String {
         let mut reasons = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
@@ -112,7 +112,7 @@ fn clocks_are_near(world: &World, broken: &mut Vec<String>) {
     }
 }
 
-/// What a node has of a key that a client could read, or that says that it was deleted.
+/// A node's replica of a key: an item that a client could read, or a tombstone.
 pub fn copy_at(world: &mut World, node: usize, key: &str) -> Option<Copy> {
     let now = world.clock(node);
     let key = Key::new(key.as_bytes());
@@ -282,7 +282,7 @@ fn versions_rise(clients: &Clients, broken: &mut Vec<String>) {
         if record.steady && known.is_some_and(|known| version < known) {
             broken.push(format!("versions-rise: {} went back from {known:?} to {version} at {:?}", record.key, record.ended));
         }
-        // What was only read may not have been acknowledged, and may be lost with the node that had it.
+        // A value that was only read may not have been acknowledged, and may be lost with the node that had it.
         if matches!(record.told, Some(Told::Stored(_))) && !record.may_be_lost {
             before.push((record.ended.unwrap(), version));
         }

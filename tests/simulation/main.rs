@@ -127,7 +127,7 @@ fn run_whole(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&mu
     (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
     let mut calm = 0;
     for episode in 0..3 {
-        // What was said before a fault may come after it: calm begins when all is settled and nothing is under way.
+        // Messages sent before a fault may arrive after it: calm begins when all is settled and nothing is under way.
         settle(&mut world, &mut clients, &mut Vec::new());
         calm += 1;
         (clients.steady, clients.sound, clients.links_break) = (true, Some(calm), false);
@@ -151,7 +151,7 @@ fn run_whole(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&mu
 fn run_with_evil(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     let (mut plan, _) = plan(seed);
     (plan.ack, plan.memory_bytes, plan.keys) = (Ack::Live, 32 << 20, plan.keys.min(400));
-    // What it has had stored goes on to others, too: thousands of items.
+    // The items that the faulty node has stored are handed to other nodes, too: thousands of items.
     plan.handoff_rate *= 10;
     change(&mut plan);
     let mut world = World::new(plan, seed);
@@ -180,7 +180,7 @@ fn conclude(world: &mut World, clients: &mut Clients, evicts: bool) -> Vec<Strin
     let end = world.now + clients::PATIENCE_MS + 2000;
     finish(world, clients, end);
     settle(world, clients, &mut broken);
-    // What has a time to live is gone everywhere then, whatever the clocks.
+    // Items with a time to live have expired everywhere by then, whatever the clocks.
     let end = world.now + 20_000;
     advance(world, clients, end);
     clients.sound = Some(u32::MAX);
@@ -258,7 +258,7 @@ fn fault(world: &mut World, clients: &mut Clients, episode: u64) {
                 world.nodes[(victim + 1) % nodes].paused_until = end;
             }
             advance(world, clients, end);
-            // What all owners were away with is not known until one of them is asked again, up to a second later.
+            // A key whose owners were all unreachable is unknown until one of them is asked again, up to a second later.
             clients.steady = world.plan.redundancy > paused;
             advance(world, clients, end + 500);
         }
@@ -275,7 +275,7 @@ fn fault(world: &mut World, clients: &mut Clients, episode: u64) {
             advance(world, clients, end);
         }
         4 => {
-            // Who stands in for an owner meanwhile asks another one: if there is one, and it has what was written.
+            // A stand-in for an owner asks another owner meanwhile: if there is one, and it has the write.
             if world.plan.redundancy == 1 || world.plan.ack == Ack::One {
                 (clients.steady, clients.sound) = (false, None);
             }
@@ -303,7 +303,7 @@ fn fault(world: &mut World, clients: &mut Clients, episode: u64) {
 
 /// One node dies with its memory, or two, and is started again.
 fn crash(world: &mut World, clients: &mut Clients, victim: usize, length: u64) {
-    // Whoever is left has everything that was acknowledged. Slow links just before: many copies are under way.
+    // The surviving nodes have every acknowledged write. Slow links just before: many copies are under way.
     world.jitter_ms = [2, 100][world.random.below(2) as usize];
     let moment = world.now + world.random.below(100);
     advance(world, clients, moment);
@@ -314,7 +314,7 @@ fn crash(world: &mut World, clients: &mut Clients, victim: usize, length: u64) {
     let victims = &victims[..1 + world.random.below(victims.len() as u64) as usize];
     victims.iter().for_each(|&victim| world.crash(victim));
     if world.plan.redundancy == 1 {
-        // What it had is lost. What is written from now on is not.
+        // The victim's data is lost. Writes from now on are not.
         clients.note_loss(world, victim);
     } else if world.plan.ack == Ack::One {
         clients.note_deaths(world, victims);
@@ -323,7 +323,7 @@ fn crash(world: &mut World, clients: &mut Clients, victim: usize, length: u64) {
     let end = world.now + if world.random.below(4) == 0 { length / 40 } else { length };
     advance(world, clients, end);
     if world.plan.redundancy > 1 && world.plan.ack == Ack::One {
-        // Who coordinates changes now: the next one may not know yet what was answered.
+        // The coordinator changes now: the next one may not know yet which writes were acknowledged.
         (clients.steady, clients.sound) = (false, None);
     }
     victims.iter().for_each(|&victim| world.restart(victim));

@@ -1,4 +1,4 @@
-//! What a change of the ring sends, while nobody writes: all that must move, and no more.
+//! The items that a change of the ring sends, while nobody writes: all that must move, and no more.
 //!
 //! ```text
 //!   some thousand items --> a node joins | leaves | weighs more | is removed | one copy more or less --> at rest: sent = owners that are new
@@ -34,7 +34,7 @@ type Owned = BTreeMap<String, Vec<usize>>;
 struct Ring {
     world: World,
     tables: Tables,
-    /// What owners lacked when the last change ended.
+    /// The replicas that owners lacked when the last change ended.
     lacked: Option<Vec<String>>,
 }
 
@@ -233,7 +233,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
         if sent * 100 > must as u64 * SENT_PERCENT_MAX {
             broken.push(format!("moves-minimal: {told}: {sent} items were sent, {must} must move"));
         }
-        // Who is removed has ended its change before anybody knows what it had.
+        // A removal ends before any node knows which items the removed node had.
         let mut lacking = ring.lacked.take().filter(|_| !told.ends_with("removed")).unwrap_or_default();
         lacking.extend(ring.lacks(&after));
         if !lacking.is_empty() {

@@ -1,4 +1,4 @@
-//! What is printed of one key, to follow it from copy to copy: `SIMULATION_TRACE=key` with a seed and `--nocapture`.
+//! The trace of one key, to follow it from replica to replica: `SIMULATION_TRACE=key` with a seed and `--nocapture`.
 //!
 //! Lives here: what passes between nodes, and what each of them has. Not here: changes and faults, which tell of themselves.
 

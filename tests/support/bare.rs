@@ -1,4 +1,4 @@
-//! What several benches and tests need: settings, CPU time, cores without sockets.
+//! Helpers that several benches and tests need: settings, CPU time, cores without sockets.
 //!
 //! Lives here: set-up. Not here: what is asked (one file each).
 
@@ -34,7 +34,7 @@ pub fn cpu_ns() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-/// What `read` gives on the core of an embedded node, where wakers run.
+/// Calls `read` on the core of an embedded node, where wakers run.
 pub fn on_core(cache: &pbcache::Client, read: fn() -> u64) -> u64 {
     struct Reader(fn() -> u64, mpsc::Sender<u64>);
     impl Wake for Reader {

@@ -49,7 +49,7 @@ pub fn incarnation(node: usize) -> u64 {
     1 + node as u64
 }
 
-/// What a node says of itself in a handshake.
+/// The identity that a node announces in a handshake.
 pub fn identity(node: usize) -> Identity {
     Identity {
         cluster: String::new(),

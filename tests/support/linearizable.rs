@@ -42,7 +42,7 @@ pub enum Op {
     },
 }
 
-/// What a key has.
+/// The value of a key, and its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Item {
     pub value: i64,
@@ -81,7 +81,7 @@ struct Search {
     unknown: Vec<Call>,
 }
 
-/// What remains to be done.
+/// The remainder of a search.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Rest {
     /// The calls that may be next, and the first one that has not begun.

@@ -35,7 +35,7 @@ const QUIETS: u64 = 60;
 /// Requests without an answer beyond which a client only reads.
 const WINDOW: usize = 24;
 
-/// What clients and the one who plays with the nodes share.
+/// The state that the clients share with the thread that injects faults.
 pub struct Stage {
     begun: Instant,
     pub addresses: Vec<SocketAddr>,
@@ -81,7 +81,7 @@ pub fn keys() -> Vec<String> {
     named('r', REGISTERS).chain(named('b', BRIEFS)).chain(named('n', COUNTERS)).chain(named('q', QUIETS)).collect()
 }
 
-/// What was asked over a connection and is not answered yet.
+/// A request that was sent over a connection and is not answered yet.
 struct Pending {
     request: Request,
     invoked: Micros,
@@ -97,7 +97,7 @@ pub struct Line {
     dialect: Dialect,
 }
 
-/// What a client leaves.
+/// The records that a client leaves.
 #[derive(Default)]
 pub struct Notes {
     pub calls: Vec<Call>,

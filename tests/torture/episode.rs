@@ -40,11 +40,11 @@ const AFTER_FAULT_US: Micros = 1_000_000;
 /// A machine that lets this program wait for so long lets nodes wait as well: they may have taken each other to be away.
 const STALL_MAX: Duration = Duration::from_millis(250);
 
-/// What came of an episode.
+/// The result of an episode.
 pub struct Outcome {
     pub judgement: Judgement,
     pub story: Story,
-    /// What was done, and when.
+    /// The actions, each with its time.
     pub log: Vec<String>,
     /// Longest time that an answer took at a node that nothing was done to.
     pub waited: Duration,
@@ -58,7 +58,7 @@ struct Episode<'a> {
     stage: &'a Stage,
     nodes: Nodes,
     ways: Ways,
-    /// What is wrong, when, with which node.
+    /// The faults in effect, each with its node and its start time.
     open: BTreeMap<String, Micros>,
     faults: Vec<(String, Micros, Micros)>,
     log: Vec<String>,
@@ -185,7 +185,7 @@ impl Episode<'_> {
         let notes: Vec<Notes> = std::thread::scope(|scope| {
             let clients: Vec<ScopedJoinHandle<'_, Notes>> =
                 (first..first + CLIENTS).map(|number| scope.spawn(move || Client::new(stage, number, seed).run())).collect();
-            // Whatever happens here, the clients must end, or the scope would wait for ever.
+            // The clients must end on every path out of here, or the scope would wait for ever.
             let end = EndOfStage(stage);
             if let Some(jobs) = jobs {
                 jobs.start(scope, stage, seed);
@@ -325,7 +325,7 @@ impl Episode<'_> {
         self.note("settled".into());
     }
 
-    /// What is not settled.
+    /// Describes the first node that is not settled, if there is one.
     fn unsettled(&mut self) -> Option<String> {
         for node in 0..self.plan.shape.nodes() {
             let told = match self.nodes.stats(node, "handoff wait 1") {
@@ -404,7 +404,7 @@ impl Episode<'_> {
             let owners: Vec<usize> = stats.iter().filter_map(owner).collect();
             let first = copies.values().next();
             let same = copies.values().all(|copy| Some(copy) == first);
-            // What has a time to live may go on one node just before it goes on the next.
+            // An item with a time to live may expire on one node just before it expires on the next.
             let brief = copies.values().any(|(_, end)| *end >= 0);
             let whole = brief || owners.iter().all(|owner| copies.contains_key(owner));
             let stray = copies.keys().find(|node| !owners.contains(node));

@@ -1,4 +1,4 @@
-//! What clients asked and were told, and when; in memory, and as lines that people read and tests are made of.
+//! The clients' requests and replies, with their times; in memory, and as lines that people read and tests are made of.
 //!
 //! ```text
 //!   c2.17  1204.551..1207.004  set r7 r7:2.9 -> STORED token=81      connection 2, its 17th request; milliseconds; request -> answer
@@ -52,7 +52,7 @@ pub enum Ask {
     Flush,
 }
 
-/// What a server said. `token`: the version, where it was asked for.
+/// A server's reply. `token`: the version, where it was asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Value { value: String, token: Option<u64> },
@@ -172,7 +172,7 @@ impl Call {
     }
 }
 
-/// What comes behind the last `+`: the tag of whoever wrote last.
+/// The text after the last `+`: the tag of the last writer.
 pub fn last_tag(value: &str) -> &str {
     value.rsplit('+').next().unwrap_or(value)
 }

@@ -112,7 +112,7 @@ impl Nodes {
         self.children.iter_mut().enumerate().filter_map(ended).collect()
     }
 
-    /// What `stats` and this group tell, in order.
+    /// The lines of `stats` for this group, in order.
     ///
     /// # Errors
     /// The node does not answer, or not with statistics.
@@ -175,7 +175,7 @@ impl Nodes {
     }
 }
 
-/// What comes up to `end`.
+/// Reads the reply up to `end`.
 fn answer(stream: &mut TcpStream, end: &str) -> Result<String, String> {
     let (mut answer, mut piece) = (Vec::new(), [0; 16 << 10]);
     while !answer.ends_with(end.as_bytes()) {

@@ -11,7 +11,7 @@ use std::fmt;
 
 use support::random::Random;
 
-/// What the ring of an episode looks like.
+/// The shape of an episode's ring.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// Cores of each node.
@@ -32,7 +32,7 @@ impl Shape {
     }
 }
 
-/// What goes wrong in an episode.
+/// The kind of faults in an episode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Theme {
     /// Nothing, but pauses of the clients.
@@ -370,7 +370,7 @@ impl Planner {
                     started.push(killed.remove(0));
                     self.steps.extend(started.last().map(|&node| Step::Start { node }));
                 }
-                // Who was started is away until it has everything again.
+                // A restarted node counts as unavailable until it has all its data again.
                 _ if !started.is_empty() => {
                     started.clear();
                     self.steps.push(Step::Settle);

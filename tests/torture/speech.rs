@@ -18,7 +18,7 @@ pub enum Dialect {
     Meta,
 }
 
-/// What is needed to write a request and to read its answer.
+/// The data that is needed to write a request and to read its reply.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub dialect: Dialect,

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use support::ring::{Ring, value_of};
 
-/// What clients have been through.
+/// The stores and the failures that clients have seen.
 #[derive(Default)]
 pub struct Load {
     pub stored: Vec<String>,
-    /// What went wrong, and when.
+    /// The failures, each with its time.
     pub wrong: Vec<(Instant, String)>,
 }
 
@@ -124,7 +124,7 @@ fn a_ring_grows_and_shrinks_with_one_copy() {
     a_ring_grows_and_shrinks(&["--cores", "1"]);
 }
 
-/// What a refused start says.
+/// The output of a refused start.
 fn refused(address: &str, options: &[&str]) -> String {
     let options: Vec<String> = options.iter().map(|option| option.to_string()).collect();
     support::ring::start(address, &options).expect_err("it starts")

@@ -1,5 +1,5 @@
-//! Who is in the ring, with real nodes: gone for good and removed, front nodes, lists that begin a ring, seeds that are none, a stop that is no
-//! leave, and when a node calls itself ready.
+//! Membership of the ring, with real nodes: gone for good and removed, front nodes, lists that begin a ring, seeds that are none, a stop that is
+//! no leave, and when a node calls itself ready.
 //!
 //! Lives here: stories of membership. Not here: joins and leaves under load (`changing`), gossip by the thousand (`tests/simulation/gossip`).
 
@@ -162,7 +162,7 @@ fn a_list_with_seeds_begins_a_ring_that_others_join() {
     assert_eq!(operate(&places[0], &["status"]).0.matches(" normal ").count(), 4);
 }
 
-/// What strangers send to the port of gossip changes nothing: garbage, seals of others, from inside and outside of `--incoming_ip`.
+/// Datagrams of unauthenticated senders to the gossip port change nothing: garbage, seals of others, from inside and outside of `--incoming_ip`.
 #[test]
 #[ignore = "slow"]
 fn strangers_that_gossip_are_not_heard() {
@@ -191,7 +191,7 @@ fn strangers_that_gossip_are_not_heard() {
     assert_eq!(ring.connect(1).get("k"), Some(value_of("k")));
 }
 
-/// What a refused start says: one sentence, the last line.
+/// The message of a refused start: one sentence, the last line.
 fn refused(address: &str, options: &[&str]) -> String {
     let said = start(address, &words(options)).expect_err("it starts");
     let last = said.trim_end().lines().last().unwrap().to_string();
@@ -382,7 +382,7 @@ fn who_joins_is_ready_when_it_is_whole() {
     std::fs::remove_dir_all(&folder).unwrap();
 }
 
-/// What no node can have written, and orders that are none, over a handshake as it should be: each is refused by a sentence, and nothing changes.
+/// Impossible tables and invalid orders arrive after a valid handshake: each is refused by a sentence, and nothing changes.
 #[test]
 fn impossible_tables_and_orders_are_refused_and_named() {
     let ring = Ring::joined(2, &["--cores", "1"]);

@@ -18,7 +18,7 @@ fn items(ring: &Ring, node: usize) -> u64 {
     ring.member(0, node)["items"].as_u64().unwrap_or_default()
 }
 
-/// What an order that is obeyed tells.
+/// The output of an order that succeeds.
 #[track_caller]
 pub fn obeyed(ring: &Ring, node: usize, words: &[&str]) -> String {
     let (text, code) = ring.operate(node, words);
@@ -83,7 +83,7 @@ fn redundancy_pace_and_zones_change_while_the_ring_runs() {
     );
 }
 
-/// What could cost data is refused with a sentence, in each case, and done with --force.
+/// A step that could lose data is refused with a sentence, in each case, and done with --force.
 #[test]
 #[ignore = "slow"]
 fn dangerous_steps_are_refused_with_a_sentence() {

@@ -14,7 +14,7 @@ use support::wait::until;
 
 use crate::redis::collections::request;
 
-/// What every node here is started with.
+/// The options of every node here.
 pub const ORDERED: [&str; 6] = ["--cores", "1", "--admin_port", "0", "--database", "2=ordered"];
 
 /// A ring from a list of nodes. Every group serves, and has all its voters.

@@ -68,7 +68,7 @@ fn a_hash_of_several_megabytes_outlives_its_coordinator() {
         (0..2).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
         ring.kill(dead);
         let (changed, mut client) = (format!("without {dead}"), ring.connect(alive));
-        // What changes something while a node dies may be in doubt; a question is asked again elsewhere, and finds out.
+        // A write may be in doubt while a node dies; a read is retried elsewhere, and detects the failure.
         assert_eq!(ask(&mut client, &["HLEN", "large"]), [FIELDS.to_string()]);
         assert_eq!(ask(&mut client, &["HSET", "large", "field:7", &changed]), ["0"]);
         expect_all(&ring, alive, &changed);

@@ -46,7 +46,7 @@ fn a_transaction_takes_effect_at_one_moment_where_all_of_its_keys_are() {
     assert_eq!(ask(&mut client(&ring, owner), &["EXISTS", "one", "three"]), ["1"]);
 }
 
-/// What nobody can hold together for a moment is counted, and refused where the operator says so.
+/// A command that cannot be atomic across nodes is counted, and refused where the operator says so.
 #[test]
 fn what_several_nodes_own_is_counted_or_refused() {
     let pairs = |tag: &str| (0..16).flat_map(|number| [format!("{tag}{number}"), "v".into()]).collect::<Vec<String>>();

@@ -68,7 +68,7 @@ fn expect(ring: &Ring, node: usize, names: &[Name], round: u32) {
     each(&mut ring.connect(node), names, |name| vec!["GET".into(), name.1.clone()], |name| Some(value_of(name, round)));
 }
 
-/// What a whole SCAN tells of a database.
+/// The keys that a full SCAN of a database returns.
 fn scan(client: &mut Client, database: u8) -> BTreeSet<String> {
     ask(client, &["SELECT", &database.to_string()]);
     let (mut cursor, mut found) = ("0".to_string(), BTreeSet::new());

@@ -80,7 +80,7 @@ impl Nodes {
         }
     }
 
-    /// What `pbcache ring` of a program says at a node.
+    /// The output of a program's `pbcache ring` at a node.
     pub fn operate(&self, program: &str, node: usize, words: &[&str]) -> String {
         let mut command = Command::new(program);
         command

@@ -27,7 +27,7 @@ fn previous() -> String {
     std::env::var("PBCACHE_PREVIOUS").expect("PBCACHE_PREVIOUS names the program of the previous release")
 }
 
-/// What a round adds to the collections with this number. Elements sort in the order of their rounds.
+/// The element that a round adds to the collections with this number. Elements sort in the order of their rounds.
 fn element(number: usize, round: usize) -> String {
     format!("{round:03}{}", "x".repeat(if number < 2 { 9000 } else { 3 }))
 }

@@ -1,4 +1,4 @@
-//! What a kept database has acknowledged stays, whatever other databases store; and they go on being caches.
+//! The acknowledged writes of a kept database stay, whatever other databases store; and those go on being caches.
 //!
 //! ```text
 //!   seed --> store, replace, lengthen, delete, expire in the kept database  --> Engine, Engine, ..  <-- stores in database 0, without end
@@ -136,7 +136,7 @@ impl Node {
             }
             (1, Some((number, (before, first, end)))) if before + 10 < limits::COPIED_VALUE_BYTES_MAX => {
                 let append = Store { mode: StoreMode::Append, ..Store::default() };
-                // What follows in `value`, so that the whole is one again.
+                // The next byte of `value`, so that the result is such a value again.
                 let more = value(before + 10, first)[before];
                 if self.store((&format!("job:{number}"), place), 10, more, append) {
                     self.kept.insert(number, (before + 10, first, end));

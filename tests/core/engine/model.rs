@@ -195,7 +195,7 @@ impl Pair {
         Self { engine, tier, arena, oracle: Oracle::new(256 << 10), now: START, ample: stream.memory_bytes >= AMPLE_BYTES }
     }
 
-    /// What only eviction explains: the oracle forgets what the engine has not. The other way round is a fault.
+    /// Accounts for evictions: the oracle forgets an item that the engine lacks. The reverse is a fault.
     fn align(&mut self, key: &Key<'_>, step: &str) -> Option<u64> {
         let inspect = Command { key: *key, verb: Verb::Inspect, value: Value::EMPTY };
         let held = describe(&self.engine.execute(&inspect, self.now));

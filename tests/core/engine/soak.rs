@@ -59,7 +59,7 @@ impl Fields for Random {
     }
 }
 
-/// What a key was set to: told by the key, so that a get can check it.
+/// The byte that a key's value consists of: derived from the key, so that a get can check it.
 fn byte_of(number: u64) -> u8 {
     (number ^ number >> 8 ^ number >> 16) as u8
 }

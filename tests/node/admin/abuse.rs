@@ -29,7 +29,7 @@ fn client_of(server: &Node) -> Client {
     client
 }
 
-/// What a connection is told until it is closed; nothing where it was closed without a word.
+/// The text that a connection receives until it is closed; empty if it was closed without a reply.
 fn told(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);
@@ -150,7 +150,7 @@ fn a_body_of_ten_megabytes_is_refused_however_it_is_sent() {
     let with_length = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
     let in_chunks = format!("{head}Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
     for request in [with_length, in_chunks] {
-        // Who asks has no token: that is looked at before the body is.
+        // The client has no token: the node checks that before it reads the body.
         assert_eq!(asking::exchange(port, request.as_bytes()).map(|answer| answer.status), Some(403));
     }
     assert!(server.data_bytes().saturating_sub(before) < 4 << 20);

@@ -32,7 +32,7 @@ pub fn connect(port: u16) -> TcpStream {
 /// Sends these bytes and reads to the end.
 pub fn exchange(port: u16, request: &[u8]) -> Option<Answer> {
     let mut stream = connect(port);
-    // Who is refused early may find the socket closed.
+    // A client that is refused early may find the socket closed.
     let _ = stream.write_all(request);
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);

@@ -153,7 +153,7 @@ fn figure(stats: &Stats, expression: &str) -> Option<f64> {
     numbers.try_fold(first, |rest, number| Some(rest - number?))
 }
 
-/// What the exporter would tell of this server. Classes of memcached become one, as a node has it.
+/// The samples that the exporter would report for this server. Classes of memcached become one, as a node has it.
 fn read(client: &mut Client) -> Result<Samples, String> {
     let mut general = lines(client, "")?;
     let (settings, items, slabs) = (lines(client, "settings")?, lines(client, "items")?, lines(client, "slabs")?);

@@ -1,4 +1,4 @@
-//! What the admin listener tells of items and clients of a running node: lists of keys, the most wanted ones, memory, connections.
+//! The admin listener's reports on items and clients of a running node: lists of keys, the most wanted ones, memory, connections.
 //!
 //! Lives here: what is in the answers. Not here: their shapes (`api`), what needs a ring (`others`).
 

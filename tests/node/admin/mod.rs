@@ -234,7 +234,7 @@ fn connections_that_say_nothing_are_closed() {
     assert!(started.elapsed() < Duration::from_secs(15));
 }
 
-/// What a node says that does not start, or logs when it does.
+/// The exit code and the log of a node, whether it starts or not.
 fn said(options: &[&str]) -> (Option<i32>, String) {
     let port = free_port();
     let mut node = Node::launch(&mut command(port, options), port);

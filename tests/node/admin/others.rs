@@ -1,4 +1,4 @@
-//! What one node of a ring tells of all of it: reports of the others, copies of a key on its owners, who was slow, who is away.
+//! One node's reports on the whole ring: the other nodes' reports, a key's replicas on its owners, slow requests, unreachable nodes.
 //!
 //! Lives here: a ring of two as processes, asked at one of them. Not here: what a ring does (`tests/cluster`), shapes of a lone node (`api`).
 

@@ -24,7 +24,7 @@ use support::wait::until_ok;
 use crate::admin::asking;
 use crate::admin::others::Pair;
 
-/// What the panels of the mixin's dashboard ask, of its newest form and of an older one that is still about.
+/// The queries of the mixin's dashboard, in its newest form and in an older one that is still in use.
 const MIXIN: &[&str] = &[
     "sum(rate(memcached_commands_total{S,command=\"get\",status=\"hit\"}[I])) / sum(rate(memcached_commands_total{S,command=\"get\"}[I]))",
     "topk(20, max by (cluster, job, instance) (memcached_current_connections{S} / memcached_max_connections{S}))",
@@ -119,7 +119,7 @@ fn until_none_left(mut wanting: impl FnMut() -> Vec<String>) {
     });
 }
 
-/// What our own dashboard asks.
+/// The queries of our own dashboard.
 fn own_dashboard() -> Vec<String> {
     let dashboard: Value = serde_json::from_str(include_str!("../../../tuning/dashboard.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();

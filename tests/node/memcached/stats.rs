@@ -1,4 +1,4 @@
-//! What `stats` says: memcached's names, and counters that move as memcached's do.
+//! The output of `stats`: memcached's names, and counters that move as memcached's do.
 //!
 //! Every expectation is checked against memcached as well where one is installed.
 //!
@@ -199,7 +199,7 @@ fn state_of(asking: &mut Client, client: &Client, state: &str) -> String {
     shown
 }
 
-/// What a client sends, and the state that it is in then.
+/// The bytes that a client sends, and the state of its connection after them.
 const STATES: &[(&str, &str)] = &[
     ("", "conn_new_cmd"),
     ("get a\r\n", "conn_read"),
@@ -230,7 +230,7 @@ fn check_states(who: &str, connect: &dyn Fn() -> Client) {
     let mut watcher = connect();
     watcher.ask("watch fetchers\r\n", "OK\r\n");
     assert_eq!(state_of(&mut asking, &watcher, "conn_watch"), "conn_watch", "{who}");
-    // Whoever does not read: 20 MB are more than the sockets take.
+    // A client that does not read: 20 MB are more than the sockets take.
     let mut slow = connect();
     let value = "v".repeat(200_000);
     slow.ask(format!("set large 0 0 200000\r\n{value}\r\n"), "STORED\r\n");
@@ -352,7 +352,7 @@ fn classes_add_up_to_the_figures_of_the_node() {
     let mut client = server.connect();
     check_sums("pbcache", &mut client);
     let (_, sums) = at_rest(&mut client);
-    // What the chunks take is what the items take, but for the fraction that a mean loses.
+    // The chunks take as much memory as the items, except for the fraction that a mean loses.
     let taken = sums["slabs:chunk_size"] * sums["slabs:used_chunks"];
     assert!(taken <= sums["items:mem_requested"], "{sums:?}");
     assert!(taken + sums["slabs:used_chunks"] > sums["items:mem_requested"], "{sums:?}");

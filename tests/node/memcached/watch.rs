@@ -1,4 +1,4 @@
-//! What `watch` shows: memcached's lines, from all cores, to as many as may watch, at nobody's expense.
+//! The output of `watch`: memcached's lines, from all cores, to as many as may watch, at nobody's expense.
 //!
 //! Expectations about single commands are checked against memcached as well where one is installed.
 //!
@@ -58,7 +58,7 @@ fn descriptor(client: &mut Client) -> String {
     name.unwrap_or_else(|| panic!("{own} in {lines:?}"))
 }
 
-/// What is sent, what it is answered, and the lines that it makes; # is the descriptor.
+/// A request, its reply, and the lines that it produces; # is the descriptor.
 const SCRIPT: &[(&str, &str, &[&str])] = &[
     ("get a\n", "END\n", &["item_get key=a status=not_found clsid=0 cfd=# size=0"]),
     (
@@ -252,7 +252,7 @@ fn evictions_are_told_each_once() {
         }
         assert!(stored < 20_000);
     }
-    // What goes on in the background may still evict: until the count stands still.
+    // Background work may still evict: read until the count stops changing.
     let mut evicted: usize = client.stat("", "evictions").parse().unwrap();
     let mut keys = BTreeSet::new();
     while keys.len() < evicted {
@@ -374,7 +374,7 @@ fn twenty_may_watch_and_one_that_goes_makes_room() {
     let mut client = server.connect();
     client.ask("watch\r\nmn\r\n", "WATCHER_TOO_MANY log watcher limit reached\r\nMN\r\n");
     assert_eq!(client.stat("", "log_watchers"), "20");
-    // What a watcher sends means nothing, and that it goes is seen without a line to send it.
+    // A watcher's input is ignored, and the node notices its disconnect without a line to send it.
     watchers[0].send("get a\r\nset b 0 0 1\r\n".repeat(10_000));
     drop(watchers.pop());
     assert!(within(Duration::from_secs(10), || client.stat("", "log_watchers") != "20"));

@@ -22,7 +22,7 @@ fn parse(line: &str) -> Result<Options, Refusal> {
     Options::parse(words.map(String::from), CPUS)
 }
 
-/// What a line means, as a change of the defaults.
+/// Asserts the meaning of a command line, as a change of the defaults.
 #[track_caller]
 fn means(line: &str, change: impl FnOnce(&mut Options)) {
     let mut wanted = parse("").unwrap();

@@ -20,7 +20,7 @@ fn termination_answers_what_is_in_flight_and_exits_with_0() {
         let mut client = server.connect();
         let requests = (0..1000).map(|i| format!("get key{i}\r\n")).collect::<String>();
         client.send(&requests);
-        // What the server has not received is not in flight: the first answer says that it has.
+        // A request that the server has not received is not in flight: the first reply shows that it has received them.
         client.expect("END\r\n");
         server.signal(signal);
         assert_eq!(client.read_to_end(), b"END\r\n".repeat(999), "{engine}");

@@ -207,7 +207,7 @@ fn what_of_the_machine_wants_tuning_is_counted() {
     assert_eq!(wanting, findings.iter().filter(|finding| finding.state == pbcache::node::start::host::State::Wanting).count());
 }
 
-/// What a node logs from its start to its end.
+/// The log of a node from its start to its end.
 fn log_of(options: &[&str]) -> String {
     let port = free_port();
     let mut node = Node::launch(&mut command(port, options), port);

@@ -25,7 +25,7 @@ struct Clients {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What became of the connections.
+/// The outcomes of the connections.
 #[derive(Debug, Default)]
 struct Seen {
     done: AtomicBool,

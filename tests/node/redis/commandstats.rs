@@ -1,4 +1,4 @@
-//! What `INFO` counts of the commands of Redis clients.
+//! The statistics that `INFO` keeps on the commands of Redis clients.
 //!
 //! Lives here: commands that wait, transactions and scripts, the totals, and the uses of a key. Not here: single commands (`data/transcripts/resp/server`), rings (`cluster::scripts`).
 

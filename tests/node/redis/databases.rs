@@ -116,7 +116,7 @@ fn what_is_kept_outlives_a_cache_that_fills_the_memory() {
     assert_eq!(lengths.sum::<u32>(), pushed);
     queue.ask(words("CONFIG GET maxmemory-policy"), "*2\r\n$16\r\nmaxmemory-policy\r\n$10\r\nnoeviction\r\n");
     client(&server, 0).ask(words("CONFIG GET maxmemory-policy"), "*2\r\n$16\r\nmaxmemory-policy\r\n$11\r\nallkeys-lfu\r\n");
-    // What is taken out makes room.
+    // Deleting keys frees memory.
     queue.ask(words("DEL list:0 list:1"), ":2\r\n");
     queue.ask(words("RPUSH list:0 more"), ":1\r\n");
 }

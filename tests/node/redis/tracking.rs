@@ -98,7 +98,7 @@ fn who_keeps_what_it_reads_has_nothing_old_once_writers_are_silent() {
                 has_heard_enough.store(keeper.told > 100, Relaxed);
             }
         });
-        // What is on its way comes within this time.
+        // Messages in flight arrive within this time.
         std::thread::sleep(Duration::from_millis(200));
         keeper.listen();
         assert!(keeper.told > 100, "{cores} cores: told {} times", keeper.told);

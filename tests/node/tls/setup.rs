@@ -1,4 +1,4 @@
-//! Who is let in where, and what an operator hears of options and files.
+//! The admission of clients at each port, and the messages that an operator gets about options and files.
 //!
 //! Lives here: options, clients' certificates, changes of the node's. Not here: records (`traffic`).
 

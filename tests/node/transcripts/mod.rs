@@ -123,7 +123,7 @@ folder!(binary);
 folder!(http);
 folder!(resp);
 
-/// What memcached speaks is asked of it, too.
+/// The transcripts of memcached's protocols also run against memcached.
 mod against_memcached {
     use super::run;
 
@@ -146,7 +146,7 @@ mod against_memcached {
     }
 }
 
-/// What Redis speaks is asked of it.
+/// The RESP transcripts also run against Redis.
 mod against_redis {
     use super::run;
 
@@ -169,7 +169,7 @@ fn the_comparison_with_memcached_is_not_left_out_in_silence() {
     }
 }
 
-/// Whatever arrives, however it is cut, three servers that hold the same items answer the same and stay whole.
+/// Three servers that hold the same items give the same replies and stay consistent, for any input, however it is cut.
 #[test]
 #[ignore = "slow"]
 fn any_bytes_are_answered_the_same_however_they_are_cut() {
@@ -192,7 +192,7 @@ fn any_bytes_are_answered_the_same_however_they_are_cut() {
     }
 }
 
-/// What one input on a connection of its own is answered, and how the connection ends.
+/// The reply to one input on a connection of its own, and how the connection ends.
 fn answer(server: &mut Memory, input: &[u8]) -> (String, Arrival) {
     let mut output = Vec::new();
     server.connect("client").expect("a connection");

@@ -14,7 +14,7 @@ use support::transcript::format::{self, Action, Line, Match, Names, Options, Tra
 use super::memory::{Cut, Memory};
 use super::tcp::{self, Tcp};
 
-/// Whoever answers.
+/// The server under test.
 pub trait Peer {
     /// Makes `name` the connection that the following lines mean.
     fn connect(&mut self, name: &str) -> Result<(), String>;
@@ -32,7 +32,7 @@ pub trait Peer {
     }
 }
 
-/// What came.
+/// The result of waiting for bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     Bytes,
@@ -132,7 +132,7 @@ struct Servers<F> {
     start: F,
     /// The release of the original that they are; `None` for ours, which is the latest.
     original: Option<Version>,
-    /// What removes all items, and its answer.
+    /// The request that removes all items, and its reply.
     emptied_by: (&'static [u8], &'static [u8]),
     running: HashMap<Options, Node>,
 }
@@ -156,7 +156,7 @@ impl<F: Fn(&Options) -> Node> Servers<F> {
 
     fn run_once(&mut self, transcript: &Transcript) -> Result<usize, String> {
         let options = Options { node_only: false, differs: false, since: None, before: None, ..transcript.options.clone() };
-        // What cannot be emptied again starts anew.
+        // A server that cannot be emptied again is restarted.
         if options.flush_disabled || options.cas_disabled {
             self.running.remove(&options);
         }

@@ -259,7 +259,7 @@ impl Facts {
     }
 }
 
-/// What a shard holds. Digests are taken from `before` where the version is the same.
+/// The contents of a shard. Digests are taken from `before` where the version is the same.
 pub fn state(shard: &mut Shard, now: Timestamp, before: &State) -> State {
     let mut state = State::new();
     shard.engine.walk_copies(Cursor::default(), now, u32::MAX, &mut |replica| {

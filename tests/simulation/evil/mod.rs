@@ -29,7 +29,7 @@ const LINKS_BEGIN: u32 = 1 << 20;
 /// Frames of one flood.
 const FLOOD: u64 = 8000;
 
-/// What it is up to for a while.
+/// The faulty node's behaviour for a while.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Mood {
     /// Answers as it should, and holds nothing.
@@ -127,7 +127,7 @@ impl World {
         (0..self.random.below(count)).map(|_| self.random.draw() as u8).collect()
     }
 
-    /// What it sends to an honest node of its own accord, and whether nothing follows it.
+    /// A request that the faulty node sends to an honest node unprompted, and whether nothing follows it.
     fn evil_request(&mut self) -> (Vec<u8>, bool) {
         let (mut output, stamp, id) = (Buffer::default(), self.evil_stamp(true), self.random.draw() as u32);
         let kind = self.random.below(8);
@@ -292,7 +292,7 @@ impl World {
         });
     }
 
-    /// What has come to it.
+    /// Handles a frame that the faulty node has received.
     pub(super) fn evil_hears(&mut self, connection: usize, back: bool, frame: &Frame<'_>) {
         let mood = self.evil.as_ref().map_or(Mood::Silent, |evil| evil.mood);
         if back || mood == Mood::Silent || !self.connections[connection].is_made {

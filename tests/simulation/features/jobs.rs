@@ -28,7 +28,7 @@ fn install(world: &mut World, node: usize, options: JobOptions) {
     world.nodes[node].cores.iter_mut().for_each(|core| core.engine.share_jobs(jobs.clone()));
 }
 
-/// What the client of node 0 has heard, and the sum of the counters in the end.
+/// The replies that the client of node 0 has received, and the sum of the counters in the end.
 #[derive(Debug, Default)]
 struct Tally {
     asked: u32,

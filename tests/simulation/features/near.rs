@@ -301,7 +301,7 @@ impl Run {
         self.world.broken.push("changes-end: the change does not end".into());
     }
 
-    /// What is broken.
+    /// Plays the run, and returns the broken invariants.
     fn play(mut self, seed: u64) -> Vec<String> {
         for _ in 0..2 {
             self.advance(900);

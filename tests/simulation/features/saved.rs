@@ -280,7 +280,7 @@ impl Run {
     }
 }
 
-/// What is broken.
+/// Runs one seed, and returns the broken invariants.
 fn run(seed: u64, mode: Mode, fault: Fault, mistake: Option<Mistake>) -> Vec<String> {
     let (mut plan, _) = plan(seed);
     (plan.nodes, plan.spare, plan.redundancy, plan.ack, plan.mistake) = (3, 1, 2, Ack::Live, mistake);

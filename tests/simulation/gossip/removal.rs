@@ -29,7 +29,7 @@ struct Ring {
     world: World,
     /// Since when a node has no link to another one.
     apart: Vec<Vec<Option<u64>>>,
-    /// Who was removed, in which epoch.
+    /// The removed nodes, each with its epoch.
     removed: BTreeSet<(NodeId, u32)>,
     broken: Vec<String>,
 }
@@ -52,7 +52,7 @@ impl Ring {
         }
     }
 
-    /// What the control plane of a node does each second.
+    /// Does the work that the control plane of a node does each second.
     fn look(&mut self, node: usize) {
         for other in 0..self.apart.len() {
             let is_linked = self.world.are_linked(node, other);
@@ -133,7 +133,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
     }
     for _ in 0..6 {
         ring.run(15_000);
-        // Who is cut off goes on, and stamps later than its removal.
+        // A node that is cut off goes on, and stamps later than its removal.
         for &node in some.iter().filter(|_| !dies) {
             let own = ring.world.nodes[node].table.get(id(node).as_str()).cloned();
             if own.is_some_and(|own| own.state == State::Normal) {

@@ -43,10 +43,10 @@ pub struct Node {
 /// A datagram on its way: when it arrives, in which order, from whom, to whom.
 type Flight = (u64, u64, usize, usize, Vec<u8>);
 
-/// What may be wrong with tables and their writers; a law catches each.
+/// Injected faults in tables and their writers; an invariant catches each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// Who sees few others takes those that it does not see for a minority.
+    /// A node that sees few others takes those that it does not see for a minority.
     MinorityRemoves,
     /// The later stamp wins, whatever it says.
     StampOnly,
@@ -328,7 +328,7 @@ impl World {
         self.queue.push(Reverse((moment, self.sequence, from, to, packet)));
     }
 
-    /// What one node knows of another.
+    /// The reachability of one node, as another node sees it.
     pub fn reach(&self, node: usize, other: usize) -> Reach {
         self.nodes[node].swim.reach(tag(other))
     }

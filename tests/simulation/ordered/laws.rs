@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::clients::{Ask, Told};
 use super::world::{NEVER, Standing, World};
 
-/// What was seen on the nodes so far.
+/// The observations of the nodes so far.
 #[derive(Default)]
 pub struct Watch {
     leaders: BTreeMap<(Founding, u64), usize>,

@@ -21,7 +21,7 @@ pub struct Wire {
     pub delay_ms: u64,
     /// 0: without a limit.
     pub bytes_per_ms: usize,
-    /// What is under way, with the time of its arrival.
+    /// The events in flight, each with the time of its arrival.
     events: VecDeque<(u64, Event)>,
     /// Counts the connections of this pair; odd while one exists.
     generation: u64,

@@ -105,7 +105,7 @@ fn founded(plan: Plan) -> World {
     world
 }
 
-/// What is broken.
+/// Runs a plan, and returns the broken invariants.
 fn run(plan: Plan) -> Vec<String> {
     let mut world = founded(plan.clone());
     if plan.has_ballast {

@@ -26,7 +26,7 @@ use crate::seeds;
 use crate::stories::{Story, plan_of};
 use crate::world::World;
 
-/// What a script does with the keys behind its prefix.
+/// The operation of a script on the keys with its prefix.
 #[derive(Clone, Copy)]
 pub enum Script {
     Transfer { is_closed: bool },

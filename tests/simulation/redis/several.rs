@@ -41,7 +41,7 @@ const FIRST: usize = 1 << 20;
 /// How often a transaction that holds nothing begins anew because others write its keys.
 const TRIES_MAX: u32 = 64;
 
-/// What lies between the steps of one holder and the world.
+/// The requests and replies between the steps of one lock holder and the world.
 #[derive(Default)]
 struct Mailbox {
     requests: Vec<Request>,
@@ -182,7 +182,7 @@ pub fn names(pair: &str) -> [String; 2] {
     [format!("{pair}:a"), format!("{pair}:b")]
 }
 
-/// Who waits: a connection, and its request.
+/// A waiter: a connection, and its request.
 type Waits = ((usize, u32), u32);
 
 /// The transactions on pairs that are under way.
@@ -240,7 +240,7 @@ impl Transactions {
     }
 }
 
-/// What a client is told of a transaction.
+/// Parses the reply that a client gets to a transaction.
 pub fn read(bytes: &[u8]) -> Told {
     let text = String::from_utf8_lossy(bytes);
     let trouble = |trouble: Trouble| text == format!("-{trouble:?}");

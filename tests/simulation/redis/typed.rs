@@ -1,4 +1,4 @@
-//! What Redis clients ask: values with structure, each by its key.
+//! The requests of Redis clients: values with structure, each by its key.
 //!
 //! ```text
 //!   set<n>     SADD token | SMEMBERS                    grows: a member that was acknowledged is there, once
@@ -54,7 +54,7 @@ pub fn framed(word: &str) -> String {
     format!("${}\r\n{word}\r\n", word.len())
 }
 
-/// What an answer says.
+/// Parses a reply.
 pub fn read(asked: &Asked, bytes: &[u8]) -> Told {
     let text = String::from_utf8_lossy(bytes);
     let (kind, rest) = text.split_at(1.min(text.len()));

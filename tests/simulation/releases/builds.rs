@@ -24,7 +24,7 @@ use pbcache::types;
 
 use crate::world::{World, id};
 
-/// What a node runs.
+/// The build that a node runs.
 #[derive(Clone, Debug)]
 pub struct Build {
     pub registry: &'static Registry,
@@ -92,7 +92,7 @@ fn registry_of(specs: impl Iterator<Item = Spec>) -> Registry {
 }
 
 impl World {
-    /// What a node will run when it starts next.
+    /// The build that a node will run when it starts next.
     pub fn next_build(&self, node: usize) -> Build {
         static USUAL: LazyLock<Build> = LazyLock::new(|| Build::current(1 << 20));
         self.builds.get(node).unwrap_or(&USUAL).clone()
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// What a node brings to a handshake.
+    /// A node's inputs to a handshake.
     fn local(&mut self, node: usize, target_core: u16) -> Local {
         let mut nonce = [0; NONCE_BYTES];
         nonce.chunks_mut(8).for_each(|chunk| chunk.copy_from_slice(&self.random.draw().to_le_bytes()[..chunk.len()]));

@@ -42,7 +42,7 @@ const CHANGE_MS_MAX: u64 = 120_000;
 /// How often a node looks at the reports of its cores.
 const LOOK_MS: u64 = 50;
 
-/// What the control planes of all nodes know, and what is on its way between them.
+/// The member tables of all nodes' control planes, and the tables in flight between them.
 pub(super) struct Tables {
     /// By node.
     pub(super) tables: Vec<Table>,
@@ -133,7 +133,7 @@ impl Tables {
         self.letters.push((moment, from, to, codec::encode(&self.tables[from])));
     }
 
-    /// What is due is done.
+    /// Does the work that is due.
     pub(super) fn step(&mut self, world: &mut World) {
         let now = world.now;
         let (due, later) = std::mem::take(&mut self.letters).into_iter().partition(|letter| letter.0 <= now);
@@ -270,7 +270,7 @@ impl Tables {
         self.tables[node].serving().any(|record| number_of(&record.id) == node)
     }
 
-    /// Who owns something by the table of a node that is there.
+    /// The serving nodes, by the table of a live node.
     pub(super) fn members(&self, world: &World) -> Vec<usize> {
         let there = (0..world.nodes.len()).find(|&node| world.nodes[node].alive).unwrap();
         self.tables[there].serving().map(|record| number_of(&record.id)).collect()
@@ -297,7 +297,7 @@ pub(super) fn growing(plan: &mut Plan) {
 
 /// A change that was asked for.
 struct Change {
-    /// What it is.
+    /// A description of the change.
     told: String,
     /// The node whose it is.
     driver: usize,
@@ -308,7 +308,7 @@ struct Change {
 /// Begins a change.
 fn begin_change(world: &mut World, tables: &mut Tables) -> Change {
     let may_join = world.nodes.len() < world.plan.nodes + world.plan.spare;
-    // Who has no change of its own yet.
+    // The members that have no change of their own yet.
     let is_free = |&member: &usize| {
         let own = tables.tables[member].get(id(member).as_str());
         own.is_some_and(|own| own.state == State::Normal && own.weight == own.weight_next)
@@ -390,7 +390,7 @@ fn run_calm(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     broken
 }
 
-/// What a node has to do with a change.
+/// The role of a node in a change.
 #[derive(Clone, Copy, Debug)]
 enum Role {
     /// It is its change: the joiner, the leaver, the one that is to weigh more or less.
@@ -401,7 +401,7 @@ enum Role {
     Third,
 }
 
-/// What happens to it.
+/// The fault that strikes the node.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Killed,
@@ -444,7 +444,7 @@ fn fault(world: &mut World, clients: &mut Clients, tables: &mut Tables, (role, f
     }
     let (end, nodes) = (world.now + length, world.nodes.len());
     let copies = world.plan.redundancy.min(world.members.len());
-    // Who starts again asks another one for its table.
+    // A node that restarts asks another one for its table.
     let is_with_others = (0..nodes).any(|node| node != victim && world.runs(node));
     match fault {
         // With one copy a crash loses what it may lose, but for a node that owns nothing yet, or syncs each write.

@@ -19,14 +19,14 @@ use crate::world::{World, id};
 /// Over which of the two connections of a pair of nodes, and which way.
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
-    /// What a core asks of a node.
+    /// The requests from a core to a node.
     Questions((usize, u16), usize),
-    /// What a node answers to a core.
+    /// The responses from a node to a core.
     Answers(usize, (usize, u16)),
 }
 
 impl World {
-    /// What is sent this way from now on arrives so much later, in order.
+    /// Delays the messages that are sent this way from now on by `ms`, and keeps their order.
     pub(crate) fn delay_all(&mut self, way: Way, ms: u64) {
         let (Way::Questions(from, to) | Way::Answers(to, from)) = way;
         let until = self.now + ms;
@@ -75,7 +75,7 @@ impl Story {
         self.world.request(node, 0, (1 + number as usize, 0), number, text.as_bytes());
     }
 
-    /// What was answered within this time.
+    /// The replies that arrive within this time.
     fn answers(&mut self, ms: u64) -> BTreeMap<u32, String> {
         let (end, mut answers) = (self.world.now + ms, BTreeMap::new());
         while self.world.step(end) {

@@ -99,7 +99,7 @@ impl Story {
         String::from_utf8(bytes).unwrap().trim_end().into()
     }
 
-    /// What a node has of a key.
+    /// A node's value for a key.
     pub(super) fn value_at(&mut self, node: usize, key: &str) -> Option<String> {
         let now = self.world.clock(node);
         let copy = self.world.nodes[node].cores[0].engine.copy_of(&Key::new(key.as_bytes()), now)?;

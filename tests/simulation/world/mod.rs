@@ -49,9 +49,9 @@ pub const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// Largest value that a frame may carry, where nodes have the usual options.
 pub const VALUE_BYTES_MAX: usize = frame::value_bytes_max(1 << 20);
-/// What was sent when nothing was in its way has arrived after this time, in milliseconds.
+/// Time after which a message has arrived if nothing was in its way, in milliseconds.
 pub const ON_ITS_WAY_MS: u64 = 110;
-/// What a link carries in a millisecond.
+/// The bytes that a link carries in a millisecond.
 const BYTES_PER_MS: u64 = 200_000;
 /// One of so many sendings comes in two pieces.
 const PIECES_EVERY: u64 = 16;
@@ -84,7 +84,7 @@ pub struct Node {
 /// One direction of one link, as TCP keeps it.
 #[derive(Default)]
 pub(super) struct Pipe {
-    /// What was sent and has not arrived, in order: whatever is due, its front arrives.
+    /// The messages in flight, in order: each arrival that is due delivers the first one.
     sent: VecDeque<Vec<u8>>,
     /// When what was sent last arrives.
     pub(super) last_at: u64,
@@ -99,7 +99,7 @@ pub(super) struct Connection {
     pub(super) open: bool,
     /// The handshake is over; of the evil node, it may say more.
     pub(super) is_made: bool,
-    /// What is on its way, both ways; kept while the network is cut.
+    /// The messages in flight, both ways; kept while the network is cut.
     pub(super) there: Pipe,
     pub(super) back: Pipe,
     /// Of who made it, and of the other side, once the handshake has begun.
@@ -131,13 +131,13 @@ enum Event {
 /// Everything.
 pub struct World {
     pub plan: Plan,
-    /// What each node runs from its next start on; empty where all are alike.
+    /// The build that each node runs from its next start on; empty where all are alike.
     pub builds: Vec<Build>,
     pub now: u64,
     pub nodes: Vec<Node>,
     /// The nodes that are in the ring, by their places in `nodes`: what a node hears of by `switch`.
     pub members: Vec<usize>,
-    /// What a node begins with when it starts, where that is not all of `members`.
+    /// The table that a node starts with, where that is not all of `members`.
     pub begins_with: BTreeMap<usize, pbcache::membership::table::Table>,
     pub random: Random,
     /// `cut[a][b]`: nothing that a sends reaches b.
@@ -161,7 +161,7 @@ pub struct World {
     pub(super) traced_copies: BTreeMap<usize, Option<(u64, bool)>>,
     /// A node that is about to end: clients go to others.
     pub closed_to_clients: Option<usize>,
-    /// What a check found.
+    /// The violations that checks have found.
     pub broken: Vec<String>,
     /// The evil node, if there is one.
     pub evil: Option<Evil>,
@@ -170,7 +170,7 @@ pub struct World {
     pub traffic: DefaultHasher,
 }
 
-/// What a node is called.
+/// The id of a node.
 pub fn id(node: usize) -> NodeId {
     NodeId::new(&format!("node-{node}")).unwrap()
 }
@@ -228,7 +228,7 @@ impl World {
         world
     }
 
-    /// Who is in the ring, as a node has it.
+    /// The members of the ring, as a node sees them.
     fn entries(&self, node: usize) -> Vec<Entry> {
         let plan = &self.plan;
         let entry = |&index: &usize| Entry {
@@ -638,7 +638,7 @@ impl World {
     fn arrive(&mut self, connection: usize, back: bool) {
         let Connection { from, to, open, .. } = self.connections[connection];
         let (source, target) = if back { (to, from) } else { (from, to) };
-        // What was sent before its sender gave up still arrives, as long as that process lived.
+        // A message that was sent before its sender gave up still arrives, as long as that process lived.
         let dead = self.nodes[target.0].incarnation != self.connections[connection].incarnations[usize::from(!back)];
         if (back && !open) || dead || self.connections[connection].lost || !self.nodes[target.0].alive {
             return;

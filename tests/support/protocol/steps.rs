@@ -112,7 +112,7 @@ pub fn trace(input: &[u8], cuts: &[usize], arena: &Arc<Arena>) -> Trace {
             }
         }
     }
-    // What has come of a body in chunks belongs to no step so far.
+    // The received part of a chunked body belongs to no step so far.
     let front = chunked.map_or(front, |body| body.start);
     Trace { steps, left: input.len() - front }
 }

@@ -17,7 +17,7 @@ pub struct Transcript {
     pub lines: Vec<Line>,
 }
 
-/// What the file asks of the server and of the runner.
+/// The file's options for the server and for the runner.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Options {
     pub max_item_size: Option<u32>,
@@ -44,7 +44,7 @@ impl Options {
         state == (None, false, false, false, false) && self.http.is_empty()
     }
 
-    /// What the HTTP door of a server in memory is told. They are few, and live as long as the test.
+    /// The HTTP options of a server in memory. They are few, and live as long as the test.
     pub fn http_rules(&self) -> &'static http::Rules {
         if self.http.is_empty() {
             return http::Rules::DEFAULT;
@@ -73,7 +73,7 @@ pub struct Line {
     pub releases: (Option<Version>, Option<Version>),
 }
 
-/// What a line does.
+/// The action of a line.
 pub enum Action {
     Send(Vec<Part>),
     SendPacket(Request),
@@ -102,7 +102,7 @@ pub enum Part {
 /// Numbers remembered by name.
 pub type Names = HashMap<String, u64>;
 
-/// What matching found.
+/// The result of matching.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Match {
     /// So many bytes match.

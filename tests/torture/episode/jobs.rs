@@ -31,7 +31,7 @@ const PREFIXES: [&str; 2] = ["apart:", "{together}"];
 /// The long list has so many elements of so many bytes: more than `--max_item_size` together.
 const LONG: (usize, usize) = (60, 20_000);
 
-/// What these clients have seen.
+/// The observations of these clients.
 #[derive(Default)]
 pub struct Jobs {
     queues: [Queue; 2],

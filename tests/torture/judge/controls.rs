@@ -49,7 +49,7 @@ fn one_connection_keeps_its_order() {
     breaks("order", &sent_at_once("MISS"));
     passes(&sent_at_once("VALUE new"));
     breaks("order", "c1.1 5..9 set k a -> STORED token=7\n c1.2 5..9 set k b -> STORED token=6");
-    // What is sent in front of the write may see either.
+    // A read that is sent before the write may see either value.
     passes("c1.1 0..1 set k old -> STORED\n c2.1 5..9 get k -> VALUE old\n c2.2 5..9 set k new -> STORED");
     breaks("order", "c2.1 5..9 get k -> VALUE new\n c2.2 5..9 set k new -> STORED");
     // Somebody else's write may come between.

@@ -42,7 +42,7 @@ fn is_counter(calls: &[Call]) -> bool {
     calls.iter().any(|call| call.ask == Ask::Increment)
 }
 
-/// Who wrote each tag.
+/// The call that wrote each tag.
 fn writers(calls: &[Call]) -> HashMap<&str, &Call> {
     calls.iter().filter_map(|call| Some((call.writes()?, call))).collect()
 }

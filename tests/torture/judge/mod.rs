@@ -1,4 +1,4 @@
-//! What must follow from what clients were told.
+//! The invariants that the replies to clients must satisfy.
 //!
 //! ```text
 //!   calls of an episode --by key--> laws with names, the first that is broken --none--> search
@@ -24,13 +24,13 @@ const AFTERMATH_US: Micros = 2_000_000;
 /// once in each of its two rounds (`src/cluster/flush.rs`). Each fence may remove a write that followed the one before.
 const FENCES_MAX: usize = 4;
 
-/// What an episode leaves to be judged.
+/// The record of an episode, to be judged.
 #[derive(Default)]
 pub struct Story {
     pub calls: Vec<Call>,
     /// Which node each connection goes to.
     pub nodes: BTreeMap<u32, usize>,
-    /// What was stopped, killed, cut or slow, and between which times.
+    /// The stops, kills, cuts and delays, each with its start and end time.
     pub faults: Vec<(String, Micros, Micros)>,
     /// When everything had gone where it belongs for the last time; what was read since is what is left.
     pub settled: Micros,
@@ -83,7 +83,7 @@ impl FromStr for Story {
     }
 }
 
-/// What is wrong with one key, or with the ring.
+/// A violation of an invariant by one key, or by the ring.
 #[derive(Debug)]
 pub struct Violation {
     pub law: &'static str,
@@ -93,7 +93,7 @@ pub struct Violation {
     pub calls: Vec<Call>,
 }
 
-/// What was found, and how many histories were too tangled to be searched to the end.
+/// The violations found, and how many histories were too tangled to be searched to the end.
 #[derive(Debug, Default)]
 pub struct Judgement {
     pub violations: Vec<Violation>,
@@ -137,7 +137,7 @@ fn by_key(calls: &[Call]) -> BTreeMap<String, Vec<Call>> {
     keys
 }
 
-/// What was asked since a time at which nothing was under way, with the first thing that was read as if it were written then.
+/// The calls since a time at which none was in flight; the first read counts as a write of the value that it found.
 fn since(calls: &[Call], begin: Micros) -> Vec<Call> {
     let mut calls: Vec<Call> = calls.iter().filter(|call| call.invoked >= begin).cloned().collect();
     let first = calls.iter_mut().find(|call| call.ask == Ask::Get && call.is_known());

@@ -25,7 +25,7 @@ const EXPIRY_SLACK_US: Micros = 1_300_000;
 /// Times that a history is searched to find out what of it is needed.
 const SHORTENINGS_MAX: usize = 300;
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Possible,
@@ -34,7 +34,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// What a key has at one moment.
+/// The state of a key at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
     Absent,
@@ -79,7 +79,7 @@ struct Search<'a> {
     seen: HashSet<&'a str>,
     values: Vec<String>,
     value_index: HashMap<String, u32>,
-    /// What was read with each token.
+    /// The value that was read with each token.
     tokens: HashMap<u64, u32>,
     done: Vec<bool>,
     /// Known calls that are not done.
@@ -228,7 +228,7 @@ impl<'a> Search<'a> {
                 if let Some(call) = forks.last_mut().and_then(|fork| fork.tried.take()) {
                     self.toggle(call);
                 }
-                // What was taken on arrival at that fork counts again: its calls are done.
+                // The calls taken on arrival at that fork count again: they are done.
                 self.low = forks
                     .last()
                     .map_or(0, |fork| fork.taken.iter().map(|&call| self.calls[call].invoked).max().unwrap_or(0).max(fork.low));
@@ -336,7 +336,7 @@ impl<'a> Search<'a> {
         let (mut others, _) = self.candidates();
         others.extend(self.optional.iter().filter(|&&other| !self.done[other] && is_seen(self, other)));
         let appended = others.iter().any(|&other| matches!(self.calls[other].ask, Ask::Append { .. }) && other != index);
-        // What it leaves may be gone by then.
+        // The item that the call leaves may have expired by then.
         let is_timed = matches!(next, State::Present { keeps, .. } if keeps < NEVER);
         (appended && is_seen(self, index))
             || others.iter().any(|&other| {
@@ -345,7 +345,7 @@ impl<'a> Search<'a> {
             })
     }
 
-    /// What the key has after a call; `None` if the call cannot have been answered as it was.
+    /// The state of the key after a call; `None` if the call cannot have been answered as it was.
     fn apply(&mut self, index: usize, state: State) -> Option<State> {
         let call = self.calls[index];
         let present = match state {
@@ -474,7 +474,7 @@ fn least(most: usize, holds: impl Fn(usize) -> bool) -> usize {
     high
 }
 
-/// What was not over at a time. What had begun by then may have happened before it.
+/// The calls that had not ended at a time. A call that had begun by then may have taken effect before it.
 fn since(calls: &[Call], end: Micros) -> Vec<Call> {
     let open = |call: &&Call| call.answered > end && (call.invoked > end || call.may_change());
     let known = |call: &Call| match call.invoked > end {
@@ -484,7 +484,7 @@ fn since(calls: &[Call], end: Micros) -> Vec<Call> {
     calls.iter().filter(open).map(known).collect()
 }
 
-/// What was known at a time.
+/// The calls as they were known at a time.
 fn until(calls: &[Call], end: Micros) -> Vec<Call> {
     let invoked = calls.iter().filter(|call| call.invoked <= end);
     let known = |call: &Call| match call.answered <= end {

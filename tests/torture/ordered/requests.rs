@@ -60,7 +60,7 @@ impl Key {
     }
 }
 
-/// What a client has last read of a key.
+/// A client's last read of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
     pub value: i64,
@@ -72,9 +72,9 @@ pub struct Seen {
 pub struct Request {
     pub key: Key,
     pub verb: Verb,
-    /// What it writes.
+    /// The value that the request writes.
     pub value: i64,
-    /// What a swap expects.
+    /// The state that a swap expects.
     pub seen: Seen,
 }
 
@@ -119,7 +119,7 @@ impl Request {
         }]
     }
 
-    /// What it may have done if an error came, or nothing.
+    /// The operation that the request may have performed if it got an error, or no reply.
     pub fn unanswered(&self) -> Op {
         match (self.key.0, self.verb) {
             (_, Verb::Get) => Op::Get(None),
@@ -131,7 +131,7 @@ impl Request {
         }
     }
 
-    /// What it did, by replies without an error.
+    /// The operation that the request performed, according to replies without an error.
     ///
     /// # Panics
     /// They are no replies to this request, or show half of a transaction.

@@ -17,7 +17,7 @@ use crate::nodes::{self, Nodes};
 use crate::plan::Shape;
 use support::ways::Ways;
 
-/// What must come about does so within this.
+/// The timeout for a condition that must come about.
 const PATIENCE: Duration = Duration::from_secs(60);
 const GROUPS_COUNT: u64 = 64;
 /// Keys that show whether all groups write: fewer would often miss a group.

@@ -1,4 +1,4 @@
-//! What the crate `fred` relies on, in both versions of the protocol.
+//! The needs of the crate `fred`, in both versions of the protocol.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! What the crates `memcache`, `async-memcached`, `redis` and `fred` rely on, case by case: `ok NAME` or `not ok NAME`.
+//! The needs of the crates `memcache`, `async-memcached`, `redis` and `fred`, case by case: `ok NAME` or `not ok NAME`.
 //!
 //!     pbcache-clients memcached ADDRESS SOCKET
 //!     pbcache-clients redis|fred ADDRESS
@@ -65,7 +65,7 @@ fn memcache_cases(door: &str, url: &str) {
         assert_eq!((found.len(), found["b"].as_str()), (2, "two"));
     });
     case(&name("add and replace"), || {
-        // What they return for "not stored" differs by protocol, so look at what is there.
+        // The return value for "not stored" differs by protocol, so check the stored value.
         let _ = client.add("a", "x", 0);
         assert_eq!(client.get::<String>("a").unwrap().unwrap(), "one");
         client.replace("a", "three", 0).unwrap();

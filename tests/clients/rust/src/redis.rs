@@ -1,4 +1,4 @@
-//! What the crate `redis` relies on, in both versions of the protocol: one connection, and many requests over a shared one.
+//! The needs of the crate `redis`, in both versions of the protocol: one connection, and many requests over a shared one.
 
 use redis::{Commands, Connection, RedisResult};
 

@@ -4,7 +4,7 @@
 //!   map:    key -> Record { value, version, expiry, marks }
 //! ```
 //!
-//! What a command does to an item is written here as plainly as possible, and the real engine is compared with it.
+//! The effect of a command on an item is written here as plainly as possible, and the real engine is compared with it.
 //!
 //! Lives here: all verbs over a `HashMap`. Not here: any cleverness.
 //! The rules follow memcached's doc/protocol.txt and the behaviour of release 1.6.18, tried command by command.
@@ -48,7 +48,7 @@ impl Oracle {
         Self { item_bytes_max, map: HashMap::default(), last_version: 0, fence: 0, planned: None, now: Timestamp::default() }
     }
 
-    /// What the engine must answer, but for the bytes that an item takes.
+    /// The reply that the engine must give, except for the bytes that an item takes.
     pub fn execute<'e>(&'e mut self, command: &Command<'_>, now: Timestamp) -> Reply<'e> {
         let mut buffer = KeyBuffer::new();
         let Some(Key { bytes: key, .. }) = command.key.decode(&mut buffer) else { return Reply::NotFound };

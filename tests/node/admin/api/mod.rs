@@ -35,7 +35,7 @@ fn described<'a>(document: &'a Value, path: &str) -> &'a Value {
     &content["schema"]
 }
 
-/// What of an answer is not as described, each with its place.
+/// Collects the parts of a response that differ from the description, each with its path.
 fn differences(document: &Value, schema: &Value, value: &Value, place: &str, found: &mut Vec<String>) {
     // An event is of one of several shapes; a test says which by a field that only one has.
     if let Some(shapes) = schema["oneOf"].as_array() {
@@ -143,7 +143,7 @@ fn answers_are_as_described() {
     assert!(figures.to_string().len() < 2048, "an event is at most 2 KiB");
     assert_eq!((&figures["items"], &figures["connections"]), (&1.into(), &1.into()));
     assert!(figures["verdicts"][0]["text"].as_str().unwrap().starts_with("All is well: 2 cores, 1 item."), "{figures}");
-    // What else there is needs a ring (`others`), or changes something.
+    // The other routes need a ring (`others`), or change something.
     let mut described: Vec<&str> =
         document["paths"].as_object().unwrap().keys().map(|path| path.trim_start_matches("/api/v1/")).collect();
     let mut asked: Vec<&str> = plain

@@ -12,7 +12,7 @@ use pbcache::key::Key;
 use pbcache::time::Timestamp;
 use pbcache::types;
 
-/// What a full node does.
+/// The behaviour of a full node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Policy {
     Evict,
