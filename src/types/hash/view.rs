@@ -5,9 +5,9 @@
 use super::Fields;
 use super::expiring::Live;
 use crate::arena::deferred::Source;
-use crate::call::{Answer, Content, Fault, Kind, New, Random, Stored, Work};
+use crate::call::{Answer, Content, Fault, Kind, New, Protocol, Random, Stored, Work};
 use crate::limits::READ_PACKED_BYTES_MAX;
-use crate::types::collection::keyed::{self, Keyed};
+use crate::types::collection::keyed::Keyed;
 use crate::types::collection::snapshot::Show;
 use crate::types::collection::{Packed, View, sample};
 
@@ -29,12 +29,18 @@ impl<'a> Hash<'a> {
 
     /// Answers with all fields. If they are long, gives their source instead, for `Work::finish`.
     pub(super) fn answer_all(self, answer: &mut Answer<'_>, show: impl Show + Copy) -> Option<Box<dyn Source>> {
+        self.long_answer(answer.protocol(), show).or_else(|| {
+            self.each(&mut |element| show(answer, element));
+            None
+        })
+    }
+
+    /// The source of an answer with all fields, if that is too long to be written at once.
+    pub fn long_answer(&self, protocol: Protocol, show: impl Show) -> Option<Box<dyn Source>> {
         match self {
-            Self::Plain(hash) => keyed::answer_all(hash, answer, show),
-            Self::Expiring(hash) => hash.long_answer(answer.protocol(), show).or_else(|| {
-                hash.each(&mut |element| show(answer, element));
-                None
-            }),
+            Self::Plain(View::Large(table)) => Some(table.snapshot()?.answer(protocol, show)),
+            Self::Plain(_) => None,
+            Self::Expiring(hash) => hash.long_answer(protocol, show),
         }
     }
 

@@ -22,7 +22,8 @@ use super::packed::{Reader, Visit, intset, listpack, ziplist};
 use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
 use crate::types::collection::keyed::Keyed as _;
-use crate::types::hash::expiring::{DEADLINE_MS_MAX, Live, deadline_of};
+use crate::types::hash::expiring::{DEADLINE_MS_MAX, deadline_of};
+use crate::types::hash::view::Hash;
 use crate::types::stream;
 
 /// The first type of an embedding program.
@@ -61,23 +62,56 @@ pub(super) fn write(kind: Kind, packed: &[u8]) -> Vec<u8> {
     dump
 }
 
-/// The body and the version of a hash of the kind with deadlines. If no field has one now, every Redis reads it.
-pub(super) fn write_expiring(hash: Live<'_>) -> (Vec<u8>, u16) {
-    let mut elements = Vec::with_capacity(hash.count());
-    hash.each(&mut |element| elements.push(element));
-    let earliest_ms = elements.iter().filter_map(|element| deadline_of(element)).min();
-    let (mut dump, version) = match earliest_ms {
-        Some(earliest_ms) => ([&[24][..], &earliest_ms.to_le_bytes()].concat(), VERSION_OF_DEADLINES),
-        None => (vec![4], super::VERSION_WRITTEN),
-    };
-    write_length(elements.len(), &mut dump);
-    for element in elements {
-        if let Some(earliest_ms) = earliest_ms {
-            write_length(deadline_of(element).map_or(0, |ms| ms - earliest_ms + 1) as usize, &mut dump);
+/// The body and the version of a hash of the kind with deadlines.
+pub(super) fn write_expiring(hash: &Hash<'_>) -> (Vec<u8>, u16) {
+    let form = HashForm::of(hash);
+    let mut dump = form.head(hash.count());
+    hash.each(&mut |element| form.write_field(element, &mut dump));
+    (dump, form.version())
+}
+
+/// The form of a hash's body. If no field has a deadline now, every Redis reads it.
+#[derive(Clone, Copy)]
+pub(super) struct HashForm {
+    earliest_ms: Option<u64>,
+}
+
+impl HashForm {
+    pub fn of(hash: &Hash<'_>) -> Self {
+        let mut earliest_ms: Option<u64> = None;
+        if matches!(hash, Hash::Expiring(_)) {
+            hash.each(&mut |element| earliest_ms = earliest_ms.into_iter().chain(deadline_of(element)).min());
         }
-        entries(element).take(2).for_each(|entry| write_text(entry.text(&mut Digits::default()), &mut dump));
+        Self { earliest_ms }
     }
-    (dump, version)
+
+    pub fn version(self) -> u16 {
+        if self.earliest_ms.is_some() { VERSION_OF_DEADLINES } else { super::VERSION_WRITTEN }
+    }
+
+    /// The bytes in front of the fields.
+    pub fn head(self, fields_count: usize) -> Vec<u8> {
+        let mut head = self.earliest_ms.map_or(vec![4], |earliest_ms| [&[24][..], &earliest_ms.to_le_bytes()].concat());
+        write_length(fields_count, &mut head);
+        head
+    }
+
+    pub fn write_field(self, element: &[u8], dump: &mut Vec<u8>) {
+        if let Some(distance) = self.distance(element) {
+            write_length(distance, dump);
+        }
+        entries(element).take(2).for_each(|entry| write_text(entry.text(&mut Digits::default()), dump));
+    }
+
+    /// The bytes that `write_field` writes.
+    pub fn field_size(self, element: &[u8]) -> usize {
+        let lengths = entries(element).take(2).map(|entry| entry.text(&mut Digits::default()).len());
+        self.distance(element).map_or(0, length_size) + lengths.map(|length| length_size(length) + length).sum::<usize>()
+    }
+
+    fn distance(self, element: &[u8]) -> Option<usize> {
+        self.earliest_ms.map(|earliest_ms| deadline_of(element).map_or(0, |ms| ms - earliest_ms + 1) as usize)
+    }
 }
 
 /// Goes over the entries of a packed form.
@@ -105,6 +139,16 @@ pub(crate) fn write_length(length: usize, dump: &mut Vec<u8>) {
             dump.push(0x81);
             dump.extend((length as u64).to_be_bytes());
         }
+    }
+}
+
+/// The bytes that `write_length` writes.
+fn length_size(length: usize) -> usize {
+    match length {
+        0..=0x3f => 1,
+        0x40..=0x3fff => 2,
+        0x4000..=0xffff_ffff => 5,
+        _ => 9,
     }
 }
 

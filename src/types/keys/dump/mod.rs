@@ -8,17 +8,19 @@
 //! A dump is judged by its form, whatever its version: Redis raises the version often, and has never changed a form.
 //! A checksum is no signature: bytes that have a right one are not trusted, and what is no value ends in `Bad data format`.
 //!
-//! Lives here: both commands, and the tail of a dump. Not here: its body (`body`), the small collections in it (`packed`).
+//! Lives here: both commands, and the tail of a dump. Not here: its body (`body`), the small collections in it (`packed`), long hashes (`long`).
 
 pub(crate) mod body;
 pub(crate) mod crc64;
+mod long;
 pub(crate) mod packed;
 
 use self::crc64::crc64;
 use super::is;
 use crate::call::{Done, Fault, Kind, Put, Work, parse_integer};
 use crate::limits::KEY_BYTES_MAX;
-use crate::types::hash::expiring::{self, Live};
+use crate::types::hash::expiring;
+use crate::types::hash::view::Hash;
 use crate::types::stream;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
@@ -50,9 +52,12 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
         work.answer.null();
         return Ok(Done::Answered);
     };
+    if let Some(rest) = long::begin(&stored, work.now.unix_ms, &mut work.answer) {
+        return Ok(work.finish(Some(rest)));
+    }
     let (mut dump, version) = match stored.kind {
         Kind::STREAM => stream::dump::write(&stored.value, work.now.unix_ms),
-        Kind::EXPIRING_HASH => body::write_expiring(Live::of(&stored.value, work.now.unix_ms)?),
+        Kind::EXPIRING_HASH => body::write_expiring(&Hash::of(&stored, work.now.unix_ms)?),
         kind => (body::write(kind, &stored.value.packed()), VERSION_WRITTEN),
     };
     dump.extend(version.to_le_bytes());

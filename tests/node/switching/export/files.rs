@@ -283,3 +283,119 @@ fn a_file_that_is_written_under_load_has_each_lasting_key_once() {
     assert_eq!(reader.value(&[b"KEYS", b"old*"]).into_list().len(), 5000);
     assert_eq!(reader.ask("LLEN big-list; HEXISTS big-hash 1499"), "1500; 1");
 }
+
+/// Runs `change` again and again during an export, and starts a server from the file.
+fn export_under_load(node: &Node, options: &str, release: Release, change: &mut dyn FnMut()) -> Option<RedisServer> {
+    let folder = Folder::new();
+    std::thread::scope(|scope| {
+        let run = scope.spawn(|| export(node, &folder, options));
+        while !run.is_finished() {
+            change();
+        }
+        run.join().unwrap().expect(0, &[]);
+    });
+    load(release, folder)
+}
+
+/// Symptom: a hash that always had 30,000 fields had 29,364 in the file. Cause: the deadlines were asked for after HGETALL, and fields
+/// that had gone by then were dropped. Cure: one DUMP, which the node sends from a snapshot.
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_large_hash_is_of_one_instant() {
+    const LATE_MS: usize = 4_102_444_800_000;
+    let names = |first: usize, tail: &str| (first..first + 20).map(|name| format!(" {name}{tail}")).collect::<String>();
+    let value = format!(" {}", "x".repeat(30));
+    for (server, release, expires) in
+        [("redis", Release::Redis8, false), ("redis", Release::Redis8, true), ("valkey", Release::Valkey9, true)]
+    {
+        let add = |first: usize| match expires {
+            true => format!("HSETEX h PXAT {} FIELDS 20{}", LATE_MS + first, names(first, &value)),
+            false => format!("HSET h{}", names(first, &value)),
+        };
+        let nodes = ring(2, "");
+        let (mut writer, mut oldest) = (client(&nodes[0]), 0);
+        (0..30_000).step_by(20).for_each(|first| write(&mut writer, &add(first)));
+        // One of the two nodes relays the reply.
+        for node in &nodes {
+            let mut change = || {
+                writer.ask(&format!("MULTI; HDEL h{}; {}; EXEC", names(oldest, ""), add(oldest + 30_000)));
+                oldest += 20;
+            };
+            let Some(loaded) = export_under_load(node, &format!("--for {server}"), release, &mut change) else { continue };
+            let mut reader = loaded.connect();
+            assert_eq!(reader.ask("HLEN h"), "30000");
+            let name: usize = reader.ask("HRANDFIELD h").parse().unwrap();
+            let deadline = if expires { (LATE_MS + name / 20 * 20).to_string() } else { "-1".into() };
+            assert_eq!(reader.ask(&format!("HPEXPIRETIME h FIELDS 1 {name}")), deadline);
+        }
+    }
+}
+
+/// A script gets the dump whole. Redis checks its length and its checksum.
+#[test]
+#[ignore = "needs Redis 8"]
+fn the_dump_of_a_large_hash_is_the_same_in_pieces_and_whole() {
+    let Some(redis) = RedisServer::start(Release::Redis8, &["--sanitize-dump-payload", "yes"]) else { return };
+    let (node, mut judge) = (node(""), redis.connect());
+    let mut client = client(&node);
+    for size in [0, 63, 64, 16_383, 16_384, 300_000] {
+        write(&mut client, &format!("HSET h {size} {} n{size} -{size}1", "x".repeat(size)));
+    }
+    let deadlines = "HPEXPIREAT h 4102444800000 FIELDS 1 63; HPEXPIREAT h 4102444800063 FIELDS 1 64; HEXPIRE h 9000 FIELDS 1 0";
+    for commands in ["PING", deadlines, "HPERSIST h FIELDS 3 0 63 64", "HPEXPIRE h 1 FIELDS 1 n0"] {
+        write(&mut client, commands);
+        until(|| !commands.ends_with("n0") || client.ask("HEXISTS h n0") == "0");
+        let dump = client.value(&[b"DUMP", b"h"]);
+        assert!(dump == client.value(&[b"EVAL", b"return redis.call('dump', KEYS[1])", b"1", b"h"]));
+        assert_eq!(judge.value(&[b"RESTORE", b"h", b"0", dump.bytes(), b"REPLACE"]).bytes(), b"OK");
+        redis_data::assert_equal(&redis_data::read(&mut client), &redis_data::read(&mut judge));
+    }
+}
+
+/// Symptom: a group was ahead of the file's last entry, so its consumers never got the entries between. Cause: the groups were read
+/// after the entries. Cure: one transaction.
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_large_stream_and_its_groups_are_of_one_instant() {
+    for options in ["", "--database 0=ordered"] {
+        let nodes = ring(2, options);
+        let (mut writer, mut last) = (client(&nodes[0]), 0);
+        let mut change = || {
+            last += 1;
+            let add = format!("XADD s MAXLEN 2000 {last}-1 f {}", "x".repeat(1000));
+            let acknowledge = format!("XACK s g {}-1", last.max(100) - 100);
+            writer.ask(&format!("MULTI; {add}; XREADGROUP GROUP g c{} STREAMS s >; {acknowledge}; EXEC", last % 3));
+        };
+        write(&mut client(&nodes[0]), "XGROUP CREATE s g 0 MKSTREAM");
+        (0..2000).for_each(|_| change());
+        for node in &nodes {
+            let Some(loaded) = export_under_load(node, "", Release::Redis8, &mut change) else { return };
+            let mut reader = loaded.connect();
+            let last: usize = reader.ask("XREVRANGE s + - COUNT 1").split('-').next().unwrap().parse().unwrap();
+            let groups = reader.ask("XINFO GROUPS s");
+            assert!(
+                groups.contains(&format!("pending 100 last-delivered-id {last}-1 entries-read {last} ")),
+                "{last}: {groups}"
+            );
+            assert!(reader.ask("XPENDING s g").starts_with(&format!("100 {}-1 {last}-1", last - 99)));
+            assert!(reader.ask("XINFO STREAM s").contains(&format!("last-generated-id {last}-1")));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_stream_whose_groups_change_before_its_transaction_is_read_again() {
+    let node = node("");
+    for commands in ["XGROUP CREATE s new 0; XREADGROUP GROUP new c COUNT 1 STREAMS s >", "XGROUP DESTROY s old", "SET s text"]
+    {
+        let (mut writer, folder) = (client(&node), Folder::new());
+        write(&mut writer, &format!("FLUSHALL; XADD s 1-1 f {}; XGROUP CREATE s old 0; SET t 1", "x".repeat(300_000)));
+        let address = proxy(node.address(), "XRANGE", move || write(&mut writer, commands));
+        Run::of(&format!("export {}/dump.rdb --node {address}", folder.path().display())).expect(0, &["2 keys read"]);
+        // A key of another type counts as created meanwhile.
+        let mut expected = redis_data::read(&mut client(&node));
+        expected.retain(|key, _| key != "0/s" || commands != "SET s text");
+        assert_loads(Release::Redis8, folder, &expected);
+    }
+}

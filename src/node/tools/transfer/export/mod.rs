@@ -1,7 +1,7 @@
 //! `pbcache export`: writes the keys of a node or a ring into an RDB file.
 //!
 //! ```text
-//!   source: names, each once --> values: DUMP, or `large` and `stream` --> output --> file: version, checksum, name
+//!   source: names, each once --> values: `dump`, or `large` and `stream` --> output --> file: version, checksum, name
 //! ```
 //!
 //! The file is complete, or there is none. A loss of data needs `--skip`.
@@ -9,6 +9,7 @@
 //! Lives here: the order of the work, losses, the report. Not here: the command line (`arguments`).
 
 mod backup;
+mod dump;
 pub(super) mod file;
 mod large;
 pub(super) mod layout;

@@ -81,12 +81,16 @@ impl Output {
         self.with_file(|file| file.set_len(size).and_then(|()| file.seek(SeekFrom::Start(size))).map(drop))
     }
 
-    /// Appends `size` bytes of a scratch file.
-    pub(super) fn copy(&mut self, source: &mut BufReader<File>, size: u64) -> Result<(), String> {
+    /// Appends the next `size` bytes of `source`.
+    pub(super) fn copy(&mut self, source: &mut dyn Read, size: u64) -> Result<(), String> {
         self.size += size;
         // The trait objects hide the files from `io::copy`, which would flush and make a system call for each short piece.
-        let (source, target): (&mut dyn Read, &mut dyn Write) = (source, &mut self.file);
-        io::copy(&mut source.take(size), target).map(drop).map_err(|error| self.failure(error))
+        let target: &mut dyn Write = &mut self.file;
+        match io::copy(&mut source.take(size), target) {
+            Ok(copied) if copied == size => Ok(()),
+            Ok(_) => Err(self.failure(ErrorKind::UnexpectedEof.into())),
+            Err(error) => Err(self.failure(error)),
+        }
     }
 
     /// Reads the file from its beginning. Nothing may be appended afterwards.

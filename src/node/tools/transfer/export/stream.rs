@@ -1,23 +1,21 @@
 //! Writes a stream from the replies of XRANGE, XINFO and XPENDING, for those that DUMP cannot give in the wanted size or form.
 //!
-//! The entries are one snapshot. Each group is read after them, its position before its pending entries, so a message that is delivered
-//! meanwhile comes again rather than never. The times of consumers and deliveries follow from ages, and may be off by a round trip.
+//! One transaction asks all questions, so entries, groups and pending entries are of one instant. The node still sends the entries in
+//! pieces. The times of consumers and deliveries follow from ages, and may be off by a round trip.
 //!
 //! Lives here: these questions, and the order of the parts. Not here: the picture of the form and its nodes (`types::stream::dump`).
 
-use std::io::Read;
-
 use super::file::Version;
-use super::form;
 use super::large::Links;
 use super::output::Output;
 use super::replies::Link;
 use super::values::{Key, Written};
+use super::{dump, form};
 use crate::node::tools::transfer::arguments::Family;
 use crate::node::tools::transfer::connection::Header;
+use crate::node::tools::transfer::quoted;
 use crate::node::tools::transfer::sorter::Sorter;
 use crate::resp::errors::{ErrorCode, ErrorKind};
-use crate::types::keys::dump;
 use crate::types::stream::{Id, NodeEntry, write_node};
 
 pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
@@ -25,33 +23,28 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     let Some(needs) = Needs::of(main, side, key.name)? else { return Ok(Written::Gone) };
     if needs.has_receipts
         && newest_form(family) >= form::STREAM_WITH_PRODUCERS
-        && let Some(written) = write_dump(main, key, output)?
+        && let Some(written) = write_dump(main, key, family, output)?
     {
         return Ok(written);
     }
+    let Some(Snapshot { now_ms, head, groups }) = Snapshot::take(main, key.name)? else { return Ok(Written::Gone) };
+    let [last, deleted, added, ledger @ ..] = head;
     let form = needs.form().min(newest_form(family));
     output.key(form, key.name, key.deadline_ms)?;
-    let entries = write_entries(main, key.name, family, output)?;
-    main.send(&[b"XINFO", b"STREAM", key.name]);
-    let Some(Header::Array(count)) = main.header_if_present()? else { return Ok(Written::Gone) };
-    let [last, deleted, added, ledger @ ..] =
-        main.pick(count, ["last-generated-id", "max-deleted-entry-id", "entries-added", "iids-added", "iids-duplicates"])?;
-    let added_count = number(&added).unwrap_or(0).max(entries.count);
+    let entries = write_entries(main, family, output)?;
     output.length(entries.count)?;
-    for id in [id_of(&last, main)?.max(entries.last), entries.first, id_of(&deleted, main)?] {
-        write_id(id, output)?;
-    }
-    output.length(added_count)?;
-    let groups_count = list(main, &[b"XINFO", b"GROUPS", key.name])?;
-    output.length(groups_count)?;
+    write_id(id_of(&last, main)?, output)?;
+    write_id(entries.first, output)?;
+    write_id(id_of(&deleted, main)?, output)?;
+    output.length(number(&added).unwrap_or(entries.count))?;
+    output.length(groups.len() as u64)?;
     let mut is_reduced = needs.has_receipts || (needs.window != WINDOW_DEFAULT && form < form::STREAM_WITH_PRODUCERS);
-    for _ in 0..groups_count {
-        let [name, last, read] = main.map(["name", "last-delivered-id", "entries-read"])?;
+    for GroupHead { name, last, read_count } in groups {
         output.text(&name)?;
-        write_id(id_of(&last, main)?, output)?;
-        output.length(number(&read).map_or(UNKNOWN, |read_count| read_count.min(added_count)))?;
-        let mut group = Group { key: key.name, name: &name, form, is_reduced: false };
-        group.write(side, output)?;
+        write_id(last, output)?;
+        output.length(read_count)?;
+        let mut group = Group { form, now_ms, is_reduced: false };
+        group.write(main, output)?;
         is_reduced |= group.is_reduced;
     }
     if form >= form::STREAM_WITH_PRODUCERS {
@@ -65,26 +58,19 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
 }
 
 /// Writes a stream by DUMP, the only command that shows its producers' ids. `None`, with nothing written, if it is too long for that.
-fn write_dump(link: &mut Link, key: &Key<'_>, output: &mut Output) -> Result<Option<Written>, String> {
+fn write_dump(link: &mut Link, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Option<Written>, String> {
     link.send(&[b"MEMORY", b"USAGE", key.name]);
     if number(&link.text()?) > Some(DUMP_BYTES_MAX) {
         return Ok(None);
     }
     link.send(&[b"DUMP", key.name]);
-    let size = match link.header_or_error()? {
-        Header::Bulk(size) if size > dump::TAIL_BYTES as u64 => size,
-        Header::Null => return Ok(Some(Written::Gone)),
-        Header::Error(text) if ErrorCode::of(text.as_bytes()).kind == ErrorKind::OutOfMemory => return Ok(None),
-        Header::Error(text) => return Err(link.refusal(&text)),
-        _ => return Err(link.unexpected()),
-    };
-    let mut form = [0];
-    link.connection.read_exact(&mut form).map_err(|error| link.connection.broken(&error))?;
-    let [form] = form;
-    output.key(form, key.name, key.deadline_ms)?;
-    link.connection.copy_bulk(size - 1, |piece| output.put(piece))?;
-    output.truncate(output.size - dump::TAIL_BYTES as u64)?;
-    Ok(Some(if form::STREAMS.contains(&form) { Written::Stored(version_of(form)) } else { Written::Gone }))
+    match link.header_or_error()? {
+        Header::Bulk(size) => dump::receive(link, size, key, family, output),
+        Header::Null => Ok(Some(Written::Gone)),
+        Header::Error(text) if ErrorCode::of(text.as_bytes()).kind == ErrorKind::OutOfMemory => Ok(None),
+        Header::Error(text) => Err(link.refusal(&text)),
+        _ => Err(link.unexpected()),
+    }
 }
 
 /// The newest form of streams that a server loads.
@@ -151,24 +137,99 @@ impl Needs {
     }
 }
 
+/// The first replies of the transaction. XRANGE follows, and then XPENDING and XINFO CONSUMERS for each group.
+struct Snapshot {
+    /// The node's clock, by which it tells ages.
+    now_ms: u64,
+    /// The values of `HEAD_FIELDS`.
+    head: [Vec<u8>; 5],
+    groups: Vec<GroupHead>,
+}
+
+struct GroupHead {
+    name: Vec<u8>,
+    last: Id,
+    read_count: u64,
+}
+
+impl Snapshot {
+    /// `None` if the stream is gone. The transaction names the groups, so it is repeated if they have changed since they were listed.
+    fn take(link: &mut Link, key: &[u8]) -> Result<Option<Self>, String> {
+        for _ in 0..ATTEMPTS_MAX {
+            link.send(&[b"XINFO", b"GROUPS", key]);
+            let names: Vec<Vec<u8>> = read_groups(link)?.into_iter().map(|group| group.name).collect();
+            let now_ms = Self::ask(link, key, &names)?;
+            let head = match link.header_if_present()? {
+                Some(Header::Array(count)) => Some(link.pick(count, HEAD_FIELDS)?),
+                _ => None,
+            };
+            let groups = read_groups(link)?;
+            if head.is_some() && groups.iter().map(|group| &group.name).eq(&names) {
+                return Ok(head.map(|head| Self { now_ms, head, groups }));
+            }
+            (0..=2 * names.len()).try_for_each(|_| link.connection.skip_reply().map(drop))?;
+            if head.is_none() {
+                return Ok(None);
+            }
+        }
+        Err(format!(
+            "clients keep creating or destroying groups of the stream {}; pause the writers, and try again",
+            quoted(key)
+        ))
+    }
+
+    /// Sends the transaction, and reads up to its first reply. Returns the node's clock.
+    fn ask(link: &mut Link, key: &[u8], groups: &[Vec<u8>]) -> Result<u64, String> {
+        // An ordered database refuses TIME within a transaction.
+        link.send(&[b"TIME"]);
+        link.send(&[b"MULTI"]);
+        link.send(&[b"XINFO", b"STREAM", key]);
+        link.send(&[b"XINFO", b"GROUPS", key]);
+        link.send(&[b"XRANGE", key, b"-", b"+"]);
+        for group in groups {
+            link.send(&[b"XPENDING", key, group, b"-", b"+", i64::MAX.to_string().as_bytes()]);
+            link.send(&[b"XINFO", b"CONSUMERS", key, group]);
+        }
+        link.send(&[b"EXEC"]);
+        link.array()?;
+        let (seconds, micros) = number(&link.text()?).zip(number(&link.text()?)).ok_or_else(|| link.unexpected())?;
+        // MULTI and each queued command have a status.
+        let commands_count = 3 + 2 * groups.len();
+        (0..=commands_count).try_for_each(|_| link.text().map(drop))?;
+        if link.array()? != commands_count {
+            return Err(link.unexpected());
+        }
+        Ok(seconds.saturating_mul(1000).saturating_add(micros / 1000))
+    }
+}
+
+/// Reads the reply to XINFO GROUPS: none if the stream is gone.
+fn read_groups(link: &mut Link) -> Result<Vec<GroupHead>, String> {
+    let mut groups = Vec::new();
+    for _ in 0..count(link)? {
+        let [name, last, read] = link.map(["name", "last-delivered-id", "entries-read"])?;
+        groups.push(GroupHead { name, last: id_of(&last, link)?, read_count: number(&read).unwrap_or(UNKNOWN) });
+    }
+    Ok(groups)
+}
+
 struct Entries {
     count: u64,
     first: Id,
-    last: Id,
 }
 
-fn write_entries(link: &mut Link, key: &[u8], family: Option<Family>, output: &mut Output) -> Result<Entries, String> {
-    let mut all = Entries { count: list(link, &[b"XRANGE", key, b"-", b"+"])?, first: Id::MIN, last: Id::MIN };
+fn write_entries(link: &mut Link, family: Option<Family>, output: &mut Output) -> Result<Entries, String> {
+    let mut all = Entries { count: link.array()? as u64, first: Id::MIN };
     let (blank, mut nodes_count, mut node, mut node_bytes) = (output.blank()?, 0, Vec::new(), 0);
     for index in 0..all.count {
         link.array()?;
-        all.last = id_of(&link.text()?, link)?;
+        let id = id_of(&link.text()?, link)?;
         if index == 0 {
-            all.first = all.last;
+            all.first = id;
         }
         let words: Vec<Vec<u8>> = (0..link.array()?).map(|_| link.text()).collect::<Result<_, _>>()?;
         node_bytes += words.iter().map(Vec::len).sum::<usize>();
-        node.push(NodeEntry { id: all.last, words });
+        node.push(NodeEntry { id, words });
         if index + 1 == all.count || node.len() == NODE_ENTRIES || node_bytes >= NODE_BYTES {
             output.put(&write_node(&std::mem::take(&mut node), family == Some(Family::Redis70)))?;
             (nodes_count, node_bytes) = (nodes_count + 1, 0);
@@ -177,15 +238,14 @@ fn write_entries(link: &mut Link, key: &[u8], family: Option<Family>, output: &m
     output.fill(blank, nodes_count).map(|()| all)
 }
 
-struct Group<'a> {
-    key: &'a [u8],
-    name: &'a [u8],
+struct Group {
     form: u8,
+    now_ms: u64,
     /// The form has no released entries, so they went to a consumer with an empty name.
     is_reduced: bool,
 }
 
-impl Group<'_> {
+impl Group {
     /// Writes the pending entries and the consumers.
     ///
     /// Redis wants each pending entry twice: by id, and under its consumer. Both lists come from one reading, so they agree:
@@ -194,8 +254,8 @@ impl Group<'_> {
     fn write(&mut self, link: &mut Link, output: &mut Output) -> Result<(), String> {
         let mut sorter = Sorter::new()?;
         self.write_pending(link, &mut sorter, output)?;
-        let now_ms = now_ms(link)?;
-        for _ in 0..list(link, &[b"XINFO", b"CONSUMERS", self.key, self.name])? {
+        let now_ms = self.now_ms;
+        for _ in 0..link.array()? {
             let [name, idle, inactive] = link.map(["name", "idle", "inactive"])?;
             let times = [idle, inactive].map(|age| number(&age).map_or(UNKNOWN, |age_ms| now_ms.saturating_sub(age_ms)));
             sorter.push(&[&(name.len() as u16).to_le_bytes(), &name, &[TIMES], times.map(u64::to_le_bytes).as_flattened()])?;
@@ -204,7 +264,7 @@ impl Group<'_> {
         let (consumers_blank, mut consumers_count) = (output.blank()?, 0);
         while let Some(first) = records.peek().filter(|record| !record.starts_with(RELEASED)).map(Vec::from) {
             let (owner, tail) = first.split_at(first.len() - TAIL_BYTES);
-            // A consumer that was deleted since its entries were read has no times.
+            // The consumer that takes released entries has no times.
             let now = [now_ms.to_le_bytes(); 2];
             let times = tail.strip_prefix(&[TIMES]).unwrap_or(now.as_flattened());
             output.text(&owner[size_of::<u16>()..])?;
@@ -234,46 +294,41 @@ impl Group<'_> {
     }
 
     fn write_pending(&mut self, link: &mut Link, sorter: &mut Sorter, output: &mut Output) -> Result<(), String> {
-        let (blank, mut count, mut next) = (output.blank()?, 0, Some(Id::MIN));
-        while let Some(start) = next.take() {
-            let (now_ms, start) = (now_ms(link)?, format!("{}-{}", start.ms, start.sequence));
-            for _ in 0..list(link, &[b"XPENDING", self.key, self.name, start.as_bytes(), b"+", PENDING_AT_ONCE])? {
-                link.array()?;
-                let (id, consumer) = (id_of(&link.text()?, link)?, link.text()?);
-                let raw_id = [id.ms.to_be_bytes(), id.sequence.to_be_bytes()];
-                output.put(raw_id.as_flattened())?;
-                // A released entry has the idle time -1, and the delivery time 0.
-                let idle_ms = u64::try_from(link.number()?).ok();
-                output.put(&idle_ms.map_or(0, |idle_ms| now_ms.saturating_sub(idle_ms)).to_le_bytes())?;
-                output.length(link.number()? as u64)?;
-                if idle_ms.is_none() && self.form >= form::STREAM_WITH_RELEASED_ENTRIES {
-                    sorter.push(&[RELEASED, raw_id.as_flattened()])?;
-                } else {
-                    self.is_reduced |= idle_ms.is_none();
-                    sorter.push(&[&(consumer.len() as u16).to_le_bytes(), &consumer, &[PENDING], raw_id.as_flattened()])?;
-                }
-                (count, next) = (count + 1, id.next());
+        let count = link.array()?;
+        output.length(count as u64)?;
+        for _ in 0..count {
+            link.array()?;
+            let (id, consumer) = (id_of(&link.text()?, link)?, link.text()?);
+            let raw_id = [id.ms.to_be_bytes(), id.sequence.to_be_bytes()];
+            output.put(raw_id.as_flattened())?;
+            // A released entry has the idle time -1, and the delivery time 0.
+            let idle_ms = u64::try_from(link.number()?).ok();
+            output.put(&idle_ms.map_or(0, |idle_ms| self.now_ms.saturating_sub(idle_ms)).to_le_bytes())?;
+            output.length(link.number()? as u64)?;
+            if idle_ms.is_none() && self.form >= form::STREAM_WITH_RELEASED_ENTRIES {
+                sorter.push(&[RELEASED, raw_id.as_flattened()])?;
+            } else {
+                self.is_reduced |= idle_ms.is_none();
+                sorter.push(&[&(consumer.len() as u16).to_le_bytes(), &consumer, &[PENDING], raw_id.as_flattened()])?;
             }
         }
-        output.fill(blank, count)
+        Ok(())
     }
 }
 
-/// Sends a command, and returns the count of its reply's elements: 0 if the stream or the group is gone.
+/// Sends a command, and returns the [`count`] of its reply.
 fn list(link: &mut Link, words: &[&[u8]]) -> Result<u64, String> {
     link.send(words);
+    count(link)
+}
+
+/// The count of the next reply's elements: 0 if the stream or the group is gone.
+fn count(link: &mut Link) -> Result<u64, String> {
     match link.header_if_present()? {
         Some(Header::Array(count)) => Ok(count as u64),
         None => Ok(0),
         Some(_) => Err(link.unexpected()),
     }
-}
-
-/// The node's clock, by which it tells ages.
-fn now_ms(link: &mut Link) -> Result<u64, String> {
-    list(link, &[b"TIME"])?;
-    let time = number(&link.text()?).zip(number(&link.text()?));
-    time.map(|(seconds, micros)| seconds.saturating_mul(1000).saturating_add(micros / 1000)).ok_or_else(|| link.unexpected())
 }
 
 fn write_id(id: Id, output: &mut Output) -> Result<(), String> {
@@ -303,5 +358,6 @@ const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 /// The longest stream with producers that is read by DUMP, which its core computes in one step.
 const DUMP_BYTES_MAX: u64 = 32 << 20;
-/// The node computes a reply to XPENDING in one step.
-const PENDING_AT_ONCE: &[u8] = b"1000";
+/// An attempt fails if a group comes or goes within one round trip.
+const ATTEMPTS_MAX: usize = 20;
+const HEAD_FIELDS: [&str; 5] = ["last-generated-id", "max-deleted-entry-id", "entries-added", "iids-added", "iids-duplicates"];

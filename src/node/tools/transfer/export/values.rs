@@ -5,20 +5,16 @@
 //!                            \-> large, or in a form that the server lacks: `large`
 //! ```
 //!
-//! Lives here: this choice, and the forms that each server loads. Not here: which keys there are (`source`).
+//! Lives here: this choice. Not here: which keys there are (`source`), the forms that each server loads (`dump`).
 
+use super::dump::{self, Payload};
 use super::file::Version;
 use super::large::{self, Links};
 use super::output::Output;
 use super::replies::Link;
-use super::{form, stream};
-use crate::call::Kind;
 use crate::node::tools::transfer::arguments::Family;
 use crate::node::tools::transfer::connection::Header;
 use crate::resp::errors::FLASH_UNREADABLE;
-use crate::types::keys::dump::TAIL_BYTES;
-use crate::types::keys::dump::body::{write_length, write_text};
-use crate::types::keys::dump::packed::Reader;
 
 pub(in crate::node::tools::transfer) struct Key<'a> {
     pub name: &'a [u8],
@@ -118,48 +114,19 @@ pub(in crate::node::tools::transfer) fn write(
     family: Option<Family>,
     output: &mut Output,
 ) -> Result<Written, String> {
-    let body = key.dump.as_deref().and_then(|dump| dump.get(..dump.len().checked_sub(TAIL_BYTES)?)?.split_first());
-    let mut put = |form: u8, value: &[u8], version: Version| {
-        output.key(form, key.name, key.deadline_ms)?;
-        output.put(value).map(|()| Written::Stored(version))
-    };
-    match (body, family) {
-        _ if key.is_unreadable => Ok(Written::Unreadable),
-        (Some((&form @ (form::STRING | form::LIST | form::SET | form::HASH | form::SORTED_SET), value)), _) => {
-            put(form, value, Version::Redis5)
-        }
-        (Some((&form, value)), _) if form::STREAMS.contains(&form) && form <= stream::newest_form(family) => {
-            put(form, value, stream::version_of(form))
-        }
-        (Some((&form @ form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Redis)) => put(form, value, Version::Redis74),
-        (Some((&form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Valkey)) => {
-            put(form::EXPIRING_HASH_OF_VALKEY, &for_valkey(value).ok_or_else(|| links.main.unexpected())?, Version::Valkey9)
-        }
-        (Some((&form::EXPIRING_HASH_OF_REDIS, _)), _) => Ok(Written::ExpiringFields),
-        (Some((&form, _)), _) if Kind(form) >= Kind::FOREIGN => Ok(Written::Embedded),
-        _ => {
-            let start = output.size;
-            match large::write(links, key, family, output)? {
-                stored @ (Written::Stored(_) | Written::Reduced(_)) => Ok(stored),
-                other => output.truncate(start).map(|()| other),
-            }
-        }
+    if key.is_unreadable {
+        return Ok(Written::Unreadable);
     }
-}
-
-/// Turns Redis' form of a hash with expiring fields into Valkey's.
-fn for_valkey(value: &[u8]) -> Option<Vec<u8>> {
-    let (mut input, mut output) = (Reader { rest: value, ..Reader::default() }, Vec::new());
-    let (earliest_ms, count) = (u64::from_le_bytes(input.array()?), input.length()?);
-    write_length(count as usize, &mut output);
-    for _ in 0..count {
-        let deadline_ms =
-            input.length()?.checked_sub(1).map_or(u64::MAX, |distance_ms| earliest_ms.saturating_add(distance_ms));
-        write_text(&input.text()?, &mut output);
-        write_text(&input.text()?, &mut output);
-        output.extend(deadline_ms.to_le_bytes());
+    if let Some(mut bytes) = key.dump.as_deref()
+        && let Some(written) = dump::write(Payload { size: bytes.len() as u64, bytes: &mut bytes }, key, family, output)?
+    {
+        return Ok(written);
     }
-    Some(output)
+    let start = output.size;
+    match large::write(links, key, family, output)? {
+        stored @ (Written::Stored(_) | Written::Reduced(_)) => Ok(stored),
+        other => output.truncate(start).map(|()| other),
+    }
 }
 
 /// The largest value that is read by DUMP, which its core computes in one step.
