@@ -202,3 +202,29 @@ fn an_import_is_on_the_disk_of_every_member_when_it_ends() {
         assert!(info.contains("rdb_changes_since_last_save:0") && !info.contains("rdb_saves:0"), "{info}");
     }
 }
+
+/// Symptom: `--check` passed, and the import stopped midway with "Bad data format". Cause: RESTORE takes no empty collection.
+#[test]
+#[ignore = "needs redis-server"]
+fn empty_collections_are_dropped_as_redis_drops_them() {
+    let (ziplist, listpack) = (&b"\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"[..], &b"\x07\x07\0\0\0\0\0\xff"[..]);
+    let mut values: Vec<(u8, Vec<u8>)> = [1, 2, 3, 4, 5, 14, 18].map(|form| (form, vec![0])).into();
+    values.extend([10, 12, 13].map(|form| (form, ziplist.into())));
+    values.extend([16, 17].map(|form| (form, listpack.into())));
+    values.extend([(14, [b"\x02", ziplist, ziplist].concat()), (18, [b"\x01\x02", listpack].concat())]);
+    let record = |(name, (form, value)): (u8, &(u8, Vec<u8>))| [&[*form, 1, name][..], value].concat();
+    let empty: Vec<u8> = (b'a'..).zip(&values).flat_map(record).collect();
+    // The list's first block is empty, and its second has an element.
+    let kept = [b"\x12\x04list\x02\x02", listpack, b"\x01\x01x", b"\0\x04text\0"].concat();
+    let mut bytes = snapshot(&[&empty, &kept]);
+    bytes[..9].copy_from_slice(b"REDIS0010");
+    let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));
+    let path = file(&folder, "dump.rdb", &bytes);
+    nodes.import(&path, "--check").succeeds_with("16 keys read: 2 to store, 14 expired");
+    nodes.import(&path, "").succeeds_with("16 keys read: 2 stored, 14 expired").succeeds_with("without elements");
+    // Redis calls an empty zipmap or intset damaged.
+    let others = snapshot(&[b"\x09\x01a\x02\0\xff", b"\x0b\x01b\x08\x02\0\0\0\0\0\0\0", b"\x14\x01c", listpack]);
+    nodes.import_pipe(&others).succeeds_with("3 keys read: 0 stored, 3 expired");
+    let Some(redis) = RedisServer::start_in(Release::Redis7, folder, &[]) else { return };
+    nodes.assert_has(&data(&redis));
+}

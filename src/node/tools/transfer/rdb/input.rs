@@ -78,7 +78,8 @@ impl<'s> Input<'s> {
 
     /// Lets `read` look ahead by at most `bytes_max`, and goes back. Returns whether that was enough. Packed texts count as unpacked.
     pub fn look_ahead(&mut self, bytes_max: u64, read: impl FnOnce(&mut Self) -> Result<(), Stop>) -> Result<bool, Stop> {
-        self.recorded.clear();
+        // The unread bytes of an earlier look have left the source.
+        self.recorded.drain(..self.recorded_at);
         (self.recorded_at, self.budget, self.is_over_budget) = (0, Some(bytes_max), false);
         let result = read(self);
         (self.recorded_at, self.budget) = (0, None);

@@ -215,6 +215,11 @@ fn give(key: &Key<'_>, value: &mut Value<'_, '_>, sink: &mut dyn Sink) -> Result
     };
     match reason {
         _ if !sink.wants(key.database) => {}
+        // Old servers have left such keys. RESTORE refuses them, and `rdb.c` drops them.
+        _ if value.is_empty() => {
+            sink.counts().expired += 1;
+            sink.counts().warn("collections without elements are dropped, as Redis drops them, and count as expired");
+        }
         Some(reason) => sink.counts().skip(Unit::Key, &key_name(key.database, key.name), &reason)?,
         None => sink.key(key, value)?,
     }

@@ -125,7 +125,19 @@ impl<'a, 's> Value<'a, 's> {
         self.kind == Kind::Hash && self.form >= 22
     }
 
-    /// Whether the value has at most so many bytes, unpacked. It stays unread. Call this at most once.
+    /// Whether the value is a list, set, sorted set or hash without elements. It stays unread, and its reader finds any damage.
+    pub(super) fn is_empty(&mut self) -> bool {
+        let Self { form, version, kind, .. } = *self;
+        if !matches!(kind, Kind::List | Kind::Set | Kind::SortedSet | Kind::Hash) {
+            return false;
+        }
+        let mut end_at_first_part = |_: Part<'_>| Err(Stop::Source(String::new()));
+        let walk =
+            |input: &mut Input<'s>| Walk { input, visitor: Some(&mut end_at_first_part) }.value(form, version, self.buffers);
+        self.input.look_ahead(EMPTY_BYTES_MAX, walk).unwrap_or(false)
+    }
+
+    /// Whether the value has at most so many bytes, unpacked. It stays unread.
     pub fn fits(&mut self, bytes_max: u64) -> Result<bool, Stop> {
         let Self { form, version, .. } = *self;
         // A node's RESTORE takes no zipmap.
@@ -351,6 +363,8 @@ fn skip_array(input: &mut Input<'_>) -> Result<(), Stop> {
     })
 }
 
+/// An empty collection is a length, an empty block, or a list of such blocks with 12 bytes each.
+const EMPTY_BYTES_MAX: u64 = 1 << 10;
 /// Longer texts are streamed.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
 /// Longest text that cannot be streamed. With a copy of its first element, it takes half of the tool's memory.
