@@ -15,6 +15,8 @@ use crate::wait::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
+    /// Redis 6.2. It lacks commands that most tests need, so it is not in `ALL`.
+    Redis6,
     Redis7,
     Redis8,
     Valkey9,
@@ -25,11 +27,12 @@ impl Release {
 
     /// The server's program. Without it the calling test is skipped, or fails where `CI` is set.
     pub fn program(self) -> Option<PathBuf> {
-        let fetched = |name: &str| scratch_folder().with_file_name("servers").join(name).join("bin").join(name);
+        let fetched = |folder: &str, name: &str| scratch_folder().with_file_name("servers").join(folder).join("bin").join(name);
         let program = match self {
+            Self::Redis6 => fetched("redis-6", "redis-server"),
             Self::Redis7 => "redis-server".into(),
-            Self::Redis8 => fetched("redis-server"),
-            Self::Valkey9 => fetched("valkey-server"),
+            Self::Redis8 => fetched("redis-server", "redis-server"),
+            Self::Valkey9 => fetched("valkey-server", "valkey-server"),
         };
         if Command::new(&program).arg("--version").output().is_err() {
             skip::because(format!("{self:?} is missing at {}; `tests/run test` installs it", program.display()));
@@ -83,7 +86,10 @@ impl RedisServer {
         let port = free_port();
         let mut command = Command::new(release.program()?);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--logfile", "server.log"]);
-        command.args(["--repl-diskless-sync-delay", "0", "--enable-debug-command", "local"]).args(options);
+        if release != Release::Redis6 {
+            command.args(["--enable-debug-command", "local"]);
+        }
+        command.args(["--repl-diskless-sync-delay", "0"]).args(options);
         let child = command.current_dir(folder.path()).stdin(Stdio::null()).spawn().unwrap();
         let mut server = Self { child, port, folder };
         until(|| {

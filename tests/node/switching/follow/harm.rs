@@ -147,3 +147,23 @@ fn a_crash_after_the_switch_loses_nothing() {
     node.wait(Duration::from_secs(60));
     assert_same(&source, &start());
 }
+
+/// Symptom: all keys that Redis 6.2 got by SETEX during a lag were copied again in the pause. Cause: it sends relative times, which
+/// count from the replay. Cure: the rounds before the pause correct the deadlines.
+#[test]
+#[ignore = "needs Redis 6.2"]
+fn relative_deadlines_are_corrected_before_the_pause() {
+    let Some(source) = RedisServer::start(Release::Redis6, &[]) else { return };
+    let (proxy, node, mut writer) = (Proxy::start(&source.address()), node("1"), source.connect());
+    let tool = Tool::follow(&url(&proxy.address), &node);
+    proxy.hold(true);
+    writer.call(&["EVAL", "for i = 1, 3000 do redis.call('setex', 's' .. i, 3600, 'x') end", "0"]);
+    writer.ask("HSET h f v; EXPIRE h 3600; SET clock 1 PX 2500");
+    until(|| writer.ask("EXISTS clock") == "0");
+    proxy.hold(false);
+    tool.switch().expect_equal();
+    for key in ["s1", "s3000", "h"] {
+        let [theirs, ours] = [source.connect(), client(&node)].map(|mut side| side.ask(&format!("PTTL {key}")));
+        assert!(ours.parse::<i64>().unwrap() < theirs.parse::<i64>().unwrap() + 1000, "{key}: {ours}, not {theirs}");
+    }
+}

@@ -41,6 +41,11 @@ impl Fingerprint {
         are_deadlines_equal && self.kind == other.kind && self.digest == other.digest && !self.is_unknown && !other.is_unknown
     }
 
+    /// This key's deadline, if the other key has the same value and some deadline too.
+    pub fn deadline_for(&self, other: &Self) -> Option<u64> {
+        self.deadline_ms.filter(|ms| *ms < DEADLINE_MS_MAX && self.matches(other, u64::MAX))
+    }
+
     fn add(&mut self, part: u128) {
         self.digest = self.digest.wrapping_add(part);
         self.parts_count += 1;

@@ -138,6 +138,8 @@ enum Origin {
 struct Difference {
     name: Vec<u8>,
     is_missing_on_node: bool,
+    /// The source's deadline, if only that differs and the source's commands have relative times.
+    deadline_ms: Option<u64>,
 }
 
 impl Switch<'_> {
@@ -340,8 +342,20 @@ impl Switch<'_> {
         Ok(())
     }
 
+    /// Redis 6.2 sends relative times, so the node's deadlines are late by the lag of their commands. Unlike a copy, a new deadline
+    /// is sound while commands are under way: they list their keys for the next round.
     fn different_keys(&mut self, place: Place, number: u8, names: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
-        Ok(self.compare(place, number, names)?.into_iter().map(|key| key.name).collect())
+        let (mut different, mut mended) = (Vec::new(), Vec::new());
+        for Difference { name, deadline_ms, .. } in self.compare(place, number, names)? {
+            let Some(deadline) = deadline_ms.map(|ms| ms.to_string()) else {
+                different.push(name);
+                continue;
+            };
+            self.streams.target.pipeline.send(Purpose::Own, number, &name, &[b"PEXPIREAT", &name, deadline.as_bytes()])?;
+            mended.push(name);
+        }
+        different.extend(self.compare(place, number, mended)?.into_iter().map(|key| key.name));
+        Ok(different)
     }
 
     /// Gives the keys their true deadlines, and returns those that differ. `number` is the node's database.
@@ -367,7 +381,12 @@ impl Switch<'_> {
         let tolerance_ms = if commands.has_pexpiretime { 0 } else { HORIZON_MS };
         let pairs = names.into_iter().zip(source.fingerprints.into_iter().zip(node.fingerprints));
         let different = pairs.filter(|(_, (source, node))| !source.matches(node, tolerance_ms));
-        Ok(different.map(|(name, (_, node))| Difference { name, is_missing_on_node: node.is_missing() }).collect())
+        let differences = different.map(|(name, (source, node))| Difference {
+            name,
+            is_missing_on_node: node.is_missing(),
+            deadline_ms: source.deadline_for(&node).filter(|_| !commands.has_pexpiretime),
+        });
+        Ok(differences.collect())
     }
 
     /// Replaces keys by the source's, while no write is under way.
@@ -382,7 +401,7 @@ impl Switch<'_> {
         let has_skipped = std::mem::replace(&mut target.pipeline.counts, counts).has_skipped();
         copied?;
         let mut unmended = BTreeSet::new();
-        for Difference { name, is_missing_on_node } in self.compare(place, number, names.to_vec())? {
+        for Difference { name, is_missing_on_node, .. } in self.compare(place, number, names.to_vec())? {
             if has_skipped && is_missing_on_node {
                 self.has_left_out = true;
             } else {
