@@ -167,3 +167,24 @@ fn relative_deadlines_are_corrected_before_the_pause() {
         assert!(ours.parse::<i64>().unwrap() < theirs.parse::<i64>().unwrap() + 1000, "{key}: {ours}, not {theirs}");
     }
 }
+
+/// Symptom: with `timeout` in its redis.conf, the node ended the import. Cause: the tool's connection was idle until the snapshot came.
+#[test]
+#[ignore = "needs redis-server"]
+fn an_idle_timeout_of_the_node_does_not_end_the_wait_for_a_snapshot() {
+    let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
+    source.connect().ask("SELECT 3; SET k v");
+    for (words, asked) in [("", "sync_full:1"), ("--follow", "sync_full:2")] {
+        let (proxy, node) = (Proxy::start(&source.address()), Node::start(&["--cores", "1", "--idle_timeout", "1"]));
+        proxy.hold(true);
+        let mut tool = Tool::start(&format!("{} {words}", url(&proxy.address)), &node);
+        tool.await_that(|| source.connect().ask("INFO stats").contains(asked));
+        // This connection is younger than the tool's.
+        assert_eq!(client(&node).answer(), "closed");
+        proxy.hold(false);
+        let ending = tool.switch();
+        ending.expect(0, "1 key read: 1 stored");
+        assert!(!ending.said.contains("Starting again"), "{}", ending.said);
+        assert_same(&source, &node);
+    }
+}

@@ -6,11 +6,12 @@
 //!
 //! Each command leaves a ticket with its key, so that an error can name the key. Tickets and keys are in two reused buffers.
 //!
-//! Lives here: batches, SELECT, counting replies. Not here: which commands carry a key (`target`, `pieces`) or a log (`replay`).
+//! Lives here: batches, SELECT, idle connections, counting replies. Not here: which commands carry a key (`target`, `pieces`) or a log (`replay`).
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::{Connection, Endpoint, Reply, write_header, write_word};
@@ -21,6 +22,8 @@ use crate::resp::errors::{ErrorCode, ErrorKind};
 pub(in crate::node::tools::transfer) struct Pipeline {
     pub(super) endpoint: Endpoint,
     connection: Connection,
+    /// When the node last had a request, at the earliest.
+    used: Instant,
     selected: u8,
     /// The databases that this connection has selected with success.
     selectable: BTreeSet<u8>,
@@ -69,6 +72,7 @@ impl Pipeline {
         Self {
             endpoint,
             connection,
+            used: Instant::now(),
             selected: 0,
             selectable,
             filling,
@@ -122,7 +126,27 @@ impl Pipeline {
         self.connection.write_all(b"\r\n").map_err(|error| self.broken(&error))
     }
 
+    /// The node's `--idle_timeout` may close the connection while the tool awaits a snapshot or checks a file. With no request open,
+    /// a new connection loses nothing, and `Members::verify` notices a restart.
+    fn revive(&mut self) -> Result<(), Stop> {
+        if !self.filling.tickets.is_empty() || !self.flying.tickets.is_empty() {
+            return Ok(());
+        }
+        let idle_time = std::mem::replace(&mut self.used, Instant::now()).elapsed();
+        if idle_time < IDLE_TIME {
+            return Ok(());
+        }
+        let Err(why) = self.connection.ask(&[b"PING"]) else { return Ok(()) };
+        self.connection = Connection::log_in(&self.endpoint).map_err(|_| self.lost(&why))?;
+        if self.selected != 0 {
+            let reply = self.connection.ask(&[b"SELECT", self.selected.to_string().as_bytes()]);
+            self.judge(reply, &format!("SELECT in database {}", self.selected))?;
+        }
+        Ok(())
+    }
+
     fn select(&mut self, database: u8) -> Result<(), Stop> {
+        self.revive()?;
         if std::mem::replace(&mut self.selected, database) == database {
             return Ok(());
         }
@@ -183,7 +207,7 @@ impl Pipeline {
         if self.words_left == 0 {
             while self.drain().is_err_and(|stop| matches!(stop, Stop::Refused(_))) {}
         }
-        _ = self.connection.set_read_timeout(std::time::Duration::from_secs(5));
+        _ = self.connection.set_read_timeout(Duration::from_secs(5));
         self.connection.close();
         self.connection = Connection::log_in(&self.endpoint).map_err(Stop::Target)?;
         (self.filling, self.flying, self.selected, self.selectable, self.words_left) = Default::default();
@@ -269,3 +293,5 @@ fn reason(reply: &str) -> String {
 /// A batch is short enough that other clients of its cores hardly wait, and long enough to hide a round trip in a LAN.
 const BATCH_COMMANDS: usize = 1024;
 const BATCH_BYTES: u64 = 128 << 10;
+/// Half of the shortest `--idle_timeout`.
+const IDLE_TIME: Duration = Duration::from_millis(500);
