@@ -89,6 +89,28 @@ fn a_key_on_which_servers_disagree_is_left_out_and_not_deleted() {
     import(&[&one, &two], &node, "").expect(1, &["different values", "--skip"]);
 }
 
+/// Symptom: after an import, no client computed a stale item again. Cause: the tool's `mg` had won that task. Cure: it gives the win back.
+#[test]
+#[ignore = "needs memcached"]
+fn the_win_of_a_stale_item_stays_with_the_clients_of_the_source() {
+    let Some((one, two)) = memcached("").zip(memcached("")) else { return };
+    let (node, mut old) = (node(""), one.connect());
+    set_many(&mut old, "key", 3000, "v");
+    for key in ["key1", "key1500", "key999", "YSBi b"] {
+        let (name, flag) = key.split_once(' ').unwrap_or((key, ""));
+        old.ask(format!("ms {name} 1 T5000 {flag}\r\nx\r\nmd {key} I\r\n"), "HD\r\nHD\r\n");
+    }
+    two.connect().ask("ms key1 1\r\nx\r\nmd key1 I\r\n", "HD\r\nHD\r\n");
+    old.ask("md key7 I\r\nmg key7\r\n", "HD\r\nHD X W\r\n");
+    import(&[&one, &two], &node, "--check").expect(0, &["2,996 to store, 5 expired"]);
+    import(&[&one, &two], &node, "").expect(0, &["2,996 stored, 0 there already, 5 expired"]);
+    old.ask("mg key1\r\nmg key1500\r\nmg key999\r\nmg YSBi b\r\n", "HD X W\r\n".repeat(4));
+    two.connect().ask("mg key1\r\n", "HD X W\r\n");
+    // A client had won this one before.
+    old.ask("mg key7\r\n", "HD Z X\r\n");
+    old.ask("mg key2\r\n", "HD\r\n");
+}
+
 #[test]
 #[ignore = "needs memcached"]
 fn a_node_without_room_is_no_success() {

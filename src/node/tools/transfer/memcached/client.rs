@@ -23,6 +23,10 @@ pub(in crate::node::tools::transfer) struct Client {
     pub is_logged_in: bool,
     /// It has the meta commands of memcached 1.6.
     pub has_meta: bool,
+    /// A `W` that `item` gets goes back to the server's clients. Not for a node, which may pass `md` on to its upstream.
+    pub(super) returns_wins: bool,
+    /// Such requests whose replies are unread. They follow the replies of the present batch.
+    returned_count: usize,
 }
 
 /// A key as a request names it.
@@ -64,8 +68,14 @@ impl Client {
     /// Logs in only if the server asks for it: any other would store the password as an item.
     pub fn log_in(server: &Endpoint) -> Result<Self, String> {
         let Endpoint { address, access: Access { user, password, password_remedy, .. } } = server;
-        let mut client =
-            Self { address: address.clone(), connection: Connection::open(server)?, is_logged_in: false, has_meta: true };
+        let mut client = Self {
+            address: address.clone(),
+            connection: Connection::open(server)?,
+            is_logged_in: false,
+            has_meta: true,
+            returns_wins: false,
+            returned_count: 0,
+        };
         let remedy = "give a port with memcached's text protocol, and check whether it needs TLS";
         let greeting = client.ask("version").map_err(|why| format!("{why}; {remedy}"))?;
         if ErrorCode::of(greeting.as_bytes()).detail == Detail::Unauthenticated {
@@ -102,8 +112,9 @@ impl Client {
 
     /// Reading does not count as a use of the item, where the server can tell them apart.
     pub fn ask_item(&mut self, key: &Word) -> Result<(), String> {
+        self.await_returns()?;
         match self.has_meta {
-            true => self.send(&[b"mg ", &key.text, key.flag(), b" v f t u\r\n"]),
+            true => self.send(&[b"mg ", &key.text, key.flag(), b" v f t u c\r\n"]),
             false => self.send(&[b"get ", &key.text, b"\r\n"]),
         }
     }
@@ -118,9 +129,26 @@ impl Client {
         // A copy would make an invalidated value, or the placeholder for a value that a client computes, look valid.
         let has_flag = |flag: &str| self.has_meta && line.split(' ').any(|word| word == flag);
         if has_flag("X") || (has_flag("Z") && item.size == 0) {
+            let cas = line.split(' ').find_map(|word| word.strip_prefix('c'));
+            if let Some(cas) = cas.filter(|_| self.returns_wins && has_flag("W")) {
+                self.return_win(key, cas)?;
+            }
             return self.value(item, |_| Ok(())).map(|()| None);
         }
         Ok(Some(item))
+    }
+
+    /// The first `mg` of a stale item wins the task of computing it again, and no other request shows that an item is stale.
+    /// A second invalidation lets the next client win. The CAS value spares an item that a client has stored meanwhile.
+    fn return_win(&mut self, key: &Word, cas: &str) -> Result<(), String> {
+        self.send(&[b"md ", &key.text, key.flag(), b" I C", cas.as_bytes(), b"\r\n"])?;
+        self.returned_count += 1;
+        self.connection.flush().map_err(|error| self.connection.broken(&error))
+    }
+
+    /// Waits until the server has taken back all wins. The replies of the last batch must have been read.
+    pub(super) fn await_returns(&mut self) -> Result<(), String> {
+        (0..std::mem::take(&mut self.returned_count)).try_for_each(|_| self.line().map(drop))
     }
 
     /// Gives `take` the value of an item, piece by piece.
@@ -175,6 +203,7 @@ impl Client {
 
     /// Sends a request of one line, and returns the first line of its reply.
     pub fn ask(&mut self, request: &str) -> Result<String, String> {
+        self.await_returns()?;
         self.send(&[request.as_bytes(), b"\r\n"])?;
         self.line()
     }

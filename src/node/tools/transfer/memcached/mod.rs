@@ -75,6 +75,7 @@ fn copy(import: &Import, servers: &[Endpoint], progress: &Progress) -> Result<Si
             tended = Instant::now();
         }
     }
+    sources.iter_mut().try_for_each(|source| source.client.await_returns())?;
     if let Sink::Node(node) = &mut sink {
         node.members.verify(&mut node.guard)?;
         node.members.save(&mut node.guard, progress)?.inspect(|warning| node.counts.warn(warning));
@@ -110,6 +111,7 @@ struct Source {
 impl Source {
     fn connect(server: &Endpoint) -> Result<Self, String> {
         let mut client = Client::log_in(server)?;
+        client.returns_wins = true;
         let time_s = client.stats("")?.get("time").and_then(|time| time.parse::<i64>().ok());
         Ok(Self { client, skew_s: time_s.map_or(0, |time_s| time_s.saturating_sub(now_s())) })
     }
