@@ -60,6 +60,8 @@ pub(super) struct Export {
 /// The two families write hashes with expiring fields differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
+    /// As 7.0, and its streams do not count added and read entries.
+    Redis62,
     /// Lacks such hashes, and the active times of consumers.
     Redis70,
     Redis,
@@ -92,12 +94,12 @@ pub(in crate::node::tools) fn import_command() -> Command {
 pub(in crate::node::tools) fn export_command() -> Command {
     let detail = "The file is not of one instant, so pause the writers first.";
     let summary = "Write the keys of a node or a ring into an RDB file that Redis and Valkey load.";
-    let family = "The server that is to load the file. Hashes with expiring fields need this choice, and so may streams for Redis 7.0. \
+    let family = "The server that is to load the file. Hashes with expiring fields need this choice, and so may streams for an older Redis. \
                   With pbcache it is a backup for `pbcache import`, and keeps client flags.";
     usage::command("export", "pbcache export FILE --node HOST:PORT [OPTIONS]", summary, detail)
         .arg(Arg::new("FILE").required(true).value_hint(ValueHint::FilePath))
         .arg(node_option())
-        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey", "redis-7.0", "pbcache"]))
+        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey", "redis-7.0", "redis-6.2", "pbcache"]))
         .arg(usage::switch("replace", "Replace FILE if it exists."))
         .arg(usage::switch("skip", "Leave out and count the data that cannot be carried, instead of stopping."))
         .args(NODE.options())
@@ -227,6 +229,7 @@ impl Export {
             node: node(&given).map_err(Refusal::Wrong)?,
             family: text(&given, "for").map(|name| match name {
                 "valkey" => Family::Valkey,
+                "redis-6.2" => Family::Redis62,
                 "redis-7.0" => Family::Redis70,
                 _ => Family::Redis,
             }),

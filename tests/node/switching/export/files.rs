@@ -100,6 +100,30 @@ fn the_version_is_the_oldest_that_holds_the_data() {
 }
 
 #[test]
+#[ignore = "needs Redis 6.2"]
+fn streams_load_into_redis_6_with_their_groups() {
+    let (node, folder) = (node("--max_item_size 4m"), Folder::new());
+    let mut client = client(&node);
+    fill(&mut client);
+    fill_large(&mut client);
+    // The length behind this value has a byte more than in Redis 8.8.
+    write(&mut client, &format!("XADD stream 9-1 f {}; HSETEX aging EX 5000 FIELDS 1 f v", "x".repeat(16_378)));
+    write(&mut client, "CLIENT PAUSE 600000 WRITE");
+    export(&node, &folder, "--for redis-6.2").expect(1, &["expiring fields", "--skip"]);
+    export(&node, &folder, "--for redis-6.2 --skip").expect(0, &["1 skipped", "Redis 5.0 or later"]);
+    assert_eq!(head(&folder), "REDIS0009");
+    let Some(redis) = load(Release::Redis6, folder) else { return };
+    let mut reader = redis.connect();
+    write(&mut client, "CLIENT UNPAUSE");
+    for key in ["stream", "big-stream", "empty"] {
+        let reads = format!("XRANGE {key} - +; XPENDING {key} g; XREADGROUP GROUP g ann STREAMS {key} 0");
+        let commands = format!("{reads}; XREADGROUP GROUP g new STREAMS {key} >; XLEN {key}");
+        assert!(client.ask(&commands) == reader.ask(&commands), "{key}");
+    }
+    assert!(reader.ask("XADD big-stream 1500-0 f v").contains("equal or smaller"));
+}
+
+#[test]
 #[ignore = "needs Redis 8"]
 fn expiring_fields_are_written_for_the_named_family() {
     let node = node("");

@@ -19,10 +19,10 @@ use crate::types::keys::dump::crc64::CRC;
 /// The versions that are written, each with the forms that it adds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::node::tools::transfer) enum Version {
-    /// Strings, lists, sets, hashes and sorted sets.
+    /// Strings, lists, sets, hashes, sorted sets, and streams without their counts.
     #[default]
     Redis5 = 9,
-    /// Streams.
+    /// The counts of a stream's added and read entries.
     Redis70 = 10,
     /// The times at which consumers were active.
     Redis72 = 11,
@@ -44,8 +44,8 @@ impl Version {
     pub(super) fn loaders(self) -> &'static str {
         match self {
             Self::Redis5 => "Redis 5.0 or later, and Valkey",
-            Self::Redis70 => "Redis 7.0 or later, and Valkey",
-            Self::Redis72 => "Redis 7.2 or later, and Valkey; for Redis 7.0, export with --for redis-7.0",
+            Self::Redis70 => "Redis 7.0 or later, and Valkey; for Redis 6.2, export with --for redis-6.2",
+            Self::Redis72 => "Redis 7.2 or later, and Valkey; for an older Redis, export with --for redis-7.0 or redis-6.2",
             Self::Redis74 => "Redis 7.4 or later",
             Self::Redis86 => "Redis 8.6 or later",
             Self::Redis88 => "Redis 8.8 or later",

@@ -38,6 +38,7 @@ mod form {
     pub const SET: u8 = 2;
     pub const HASH: u8 = 4;
     pub const SORTED_SET: u8 = 5;
+    pub const STREAM_WITHOUT_COUNTS: u8 = 15;
     pub const STREAM: u8 = 19;
     pub const STREAM_WITH_ACTIVE_TIMES: u8 = 21;
     pub const EXPIRING_HASH_OF_VALKEY: u8 = 22;
@@ -150,8 +151,8 @@ impl Writer<'_> {
             Written::Gone => self.counts.expired += 1,
             Written::Embedded => self.counts.skip(Unit::Key, &key(), "its type is that of a program which embeds the node")?,
             Written::Unreadable => self.counts.skip(Unit::Key, &key(), "its value cannot be read from the node's --flash")?,
-            Written::ExpiringFields if self.export.family == Some(Family::Redis70) => {
-                self.counts.skip(Unit::Key, &key(), "Redis 7.0 has no hashes with expiring fields")?;
+            Written::ExpiringFields if matches!(self.export.family, Some(Family::Redis62 | Family::Redis70)) => {
+                self.counts.skip(Unit::Key, &key(), "Redis before 7.4 has no hashes with expiring fields")?;
             }
             Written::ExpiringFields => {
                 let remedy = "give --for redis or --for valkey";

@@ -34,15 +34,19 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     let entries = write_entries(main, family, output)?;
     output.length(entries.count)?;
     write_id(id_of(&last, main)?, output)?;
-    write_id(entries.first, output)?;
-    write_id(id_of(&deleted, main)?, output)?;
-    output.length(number(&added).unwrap_or(entries.count))?;
+    if form >= form::STREAM {
+        write_id(entries.first, output)?;
+        write_id(id_of(&deleted, main)?, output)?;
+        output.length(number(&added).unwrap_or(entries.count))?;
+    }
     output.length(groups.len() as u64)?;
     let mut is_reduced = needs.has_receipts || (needs.window != WINDOW_DEFAULT && form < form::STREAM_WITH_PRODUCERS);
     for GroupHead { name, last, read_count } in groups {
         output.text(&name)?;
         write_id(last, output)?;
-        output.length(read_count)?;
+        if form >= form::STREAM {
+            output.length(read_count)?;
+        }
         let mut group = Group { form, now_ms, is_reduced: false };
         group.write(main, output)?;
         is_reduced |= group.is_reduced;
@@ -76,6 +80,7 @@ fn write_dump(link: &mut Link, key: &Key<'_>, family: Option<Family>, output: &m
 /// The newest form of streams that a server loads.
 pub(super) fn newest_form(family: Option<Family>) -> u8 {
     match family {
+        Some(Family::Redis62) => form::STREAM_WITHOUT_COUNTS,
         Some(Family::Redis70) => form::STREAM,
         Some(Family::Valkey) => form::STREAM_WITH_ACTIVE_TIMES,
         Some(Family::Redis) | None => form::STREAM_WITH_RELEASED_ENTRIES,
@@ -87,6 +92,7 @@ pub(super) fn version_of(form: u8) -> Version {
         form::STREAM_WITH_RELEASED_ENTRIES => Version::Redis88,
         form::STREAM_WITH_PRODUCERS => Version::Redis86,
         form::STREAM_WITH_ACTIVE_TIMES => Version::Redis72,
+        form::STREAM_WITHOUT_COUNTS => Version::Redis5,
         _ => Version::Redis70,
     }
 }
@@ -219,6 +225,7 @@ struct Entries {
 }
 
 fn write_entries(link: &mut Link, family: Option<Family>, output: &mut Output) -> Result<Entries, String> {
+    let pads_lengths = matches!(family, Some(Family::Redis62 | Family::Redis70));
     let mut all = Entries { count: link.array()? as u64, first: Id::MIN };
     let (blank, mut nodes_count, mut node, mut node_bytes) = (output.blank()?, 0, Vec::new(), 0);
     for index in 0..all.count {
@@ -231,7 +238,7 @@ fn write_entries(link: &mut Link, family: Option<Family>, output: &mut Output) -
         node_bytes += words.iter().map(Vec::len).sum::<usize>();
         node.push(NodeEntry { id, words });
         if index + 1 == all.count || node.len() == NODE_ENTRIES || node_bytes >= NODE_BYTES {
-            output.put(&write_node(&std::mem::take(&mut node), family == Some(Family::Redis70)))?;
+            output.put(&write_node(&std::mem::take(&mut node), pads_lengths))?;
             (nodes_count, node_bytes) = (nodes_count + 1, 0);
         }
     }
