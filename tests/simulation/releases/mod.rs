@@ -46,7 +46,7 @@ fn run(seed: u64) -> Vec<String> {
         }
     }
     let mut broken = conclude(&mut world, &mut clients, false);
-    // Beside a node of protocol 6, others may come between the steps of a transaction (CHANGELOG.md, "From 0.1.0").
+    // Beside a node of protocol 6, others may come between the steps of a transaction (docs/upgrading.md, "From 0.1.0").
     broken.retain(|sentence| all_hold_keys || !sentence.starts_with("one-moment"));
     broken
 }
