@@ -11,7 +11,7 @@
 use crate::call::batch::{self, Batch, Runner};
 use crate::call::images::Images;
 use crate::call::words::{split_first, with_words};
-use crate::call::{Answer, Done, Kind, Protocol, Random, Registry};
+use crate::call::{Answer, Done, Kind, Protocol, Random, Registry, parse_integer};
 use crate::command::{Call, Wait};
 use crate::key::KeyName;
 use crate::resp::{Element, Reader};
@@ -170,6 +170,20 @@ impl Blocking {
             Shape::Read => false,
             Shape::Foreign => true,
         }
+    }
+
+    /// The most elements that it takes from a key.
+    pub fn count_max(&self) -> usize {
+        let (call, words) = self.call();
+        let count = match self.shape {
+            Shape::Pop(_) | Shape::Move => Some(1),
+            Shape::PopMany(_) => with_words(words, call.is_line, |words| match self.behind_keys(words) {
+                [_, _, count] => usize::try_from(parse_integer(count)?).ok(),
+                _ => Some(1),
+            }),
+            Shape::Read | Shape::Foreign => self.with_request(0, |_, request| request.count_max),
+        };
+        count.unwrap_or(usize::MAX)
     }
 
     /// Whether it takes something that cannot be put back.

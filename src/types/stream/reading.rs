@@ -27,9 +27,16 @@ pub(super) fn length(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
 }
 
 /// `XLOOK key` tells the last id, which `$` stands for. `XLOOK key group [claim-ms]` tells whether a read of that group would be
-/// answered.
+/// answered. With a fifth word it counts the entries of such reads, where older releases answer 1 at most.
 pub(super) fn look(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    if let Some(name) = words.get(2) {
+    if let &[_, key, name, claim_ms, _] = words {
+        let (idle_ms, now_ms) = (request::claim_ms(claim_ms)?, work.now.unix_ms);
+        let count_in = |view: View<'_>, group: &Group| {
+            view.behind(group.progress.last, usize::MAX).len() + claimable(view, group, idle_ms, now_ms, LOOK_CLAIMS_MAX).len()
+        };
+        let count = access::read(work.keys, key, |view| Ok(view.and_then(|view| Some(count_in(view, view.group(name)?)))))?;
+        work.answer.integer(count.unwrap_or(0) as i64);
+    } else if let Some(name) = words.get(2) {
         let (claim_ms, now_ms) = (words.get(3).map(|word| request::claim_ms(word)).transpose()?, work.now.unix_ms);
         let is_idle = |view: View<'_>| view.group(name).is_some_and(|group| !has_work(view, group, claim_ms, now_ms));
         let is_idle = access::read(work.keys, words[1], |view| Ok(view.is_some_and(is_idle)));
@@ -39,6 +46,9 @@ pub(super) fn look(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
     }
     Ok(Done::Answered)
 }
+
+/// Idle pending entries that `XLOOK` counts at most, because it visits each.
+const LOOK_CLAIMS_MAX: usize = 1024;
 
 /// `XRANGE key start end [COUNT count]`, `XREVRANGE key end start [COUNT count]`
 pub(super) fn range<const IS_REVERSED: bool>(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

@@ -59,6 +59,32 @@ fn the_commands_of_redis_8_reach_the_replicas() {
     }
 }
 
+/// Symptom: a later waiter overtook an earlier one. Cause: a push came between two attempts, of which the first had found nothing.
+#[test]
+#[ignore = "slow"]
+fn waiters_keep_their_order_while_elements_trickle_in() {
+    let ring = settled_ring("2");
+    let mut producer = Redis::connect(&ring.id(1));
+    for (wait, add) in [("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS KEY >", "XADD KEY * n"), ("BLPOP KEY 0", "RPUSH KEY")] {
+        for round in 0..8 {
+            let key = format!("{}{round}", &add[..4]);
+            let (wait, add) = (wait.replace("KEY", &key), add.replace("KEY", &key));
+            if add.starts_with('X') {
+                producer.ask(&format!("XGROUP CREATE {key} g $ MKSTREAM"));
+            }
+            let mut waiters: Vec<Redis> = (0..40).map(|_| Redis::waiting(&ring.id(0), &wait)).collect();
+            producer.ask(&Vec::from_iter((0..8).map(|number| format!("{add} {number}"))).join("; "));
+            for (number, waiter) in waiters.iter_mut().enumerate() {
+                // The next wave of attempts begins with this reply.
+                if number == 7 {
+                    (8..40).for_each(|number| _ = producer.ask(&format!("{add} {number}")));
+                }
+                assert_eq!(waiter.answer().rsplit(' ').next(), Some(&*number.to_string()), "{wait}");
+            }
+        }
+    }
+}
+
 /// The reads of many consumers run at once, and their clients are on different cores.
 #[test]
 fn many_consumers_get_the_entries_of_one_transaction_in_their_order() {

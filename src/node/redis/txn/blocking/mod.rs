@@ -12,7 +12,7 @@
 //! before any command on it from this node's clients.
 //!
 //! `rounds` and `readers` serve the waiters of a ring, and `streams` the other readers of streams. `subscriptions` makes idle keys dormant,
-//! and `requeue` puts undelivered elements back.
+//! `supply` bounds the attempts that run at once, and `requeue` puts undelivered elements back.
 //!
 //! Lives here: the start and end of a wait. Not here: the commands' arguments (`types::blocking`), the socket
 //! (`runtime::connection`).
@@ -22,6 +22,7 @@ pub(super) mod requeue;
 pub(super) mod rounds;
 mod streams;
 pub(super) mod subscriptions;
+mod supply;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

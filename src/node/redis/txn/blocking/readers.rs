@@ -13,13 +13,14 @@ use std::collections::VecDeque;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
+use super::supply::Supply;
 use super::{Claimed, is_there, remove, streams};
 use crate::call::words::split_first;
 use crate::key::KeyName;
 use crate::node::redis::txn::{Transactions, ring};
 use crate::runtime::shared::waiters::ReaderPlace;
 use crate::txn::{Request, stream_reads};
-use crate::types::blocking::Want;
+use crate::types::blocking::{Blocking, Want};
 use crate::types::stream::{Id, LOOK};
 
 /// The progress of a round among the readers of its key.
@@ -32,6 +33,8 @@ pub(super) struct Readers {
     reads: VecDeque<Read>,
     /// The number of reads of the next wave.
     next_count: usize,
+    /// For the group of the last read; `None` while the round has met only one of its consumers.
+    supply: Option<Supply>,
 }
 
 struct Probe {
@@ -50,7 +53,14 @@ struct Read {
 
 impl Readers {
     pub fn new() -> Self {
-        Self { last: ReaderPlace::FIRST, has_news: false, probes: VecDeque::new(), reads: VecDeque::new(), next_count: 1 }
+        Self {
+            last: ReaderPlace::FIRST,
+            has_news: false,
+            probes: VecDeque::new(),
+            reads: VecDeque::new(),
+            next_count: 1,
+            supply: None,
+        }
     }
 
     /// The next reply. `None` while the next reader is in an attempt on another of its keys.
@@ -103,7 +113,10 @@ impl Readers {
             if transactions.rounds.attempting.contains(&waiter.turn) {
                 return true;
             }
-            let (turn, command, is_full) = (waiter.turn, &waiter.command, self.reads.len() >= count);
+            let (turn, command) = (waiter.turn, &waiter.command);
+            self.supply.take_if(|_| place.want != self.last.want);
+            let competes = command.is_consumer() && self.reads.back().is_some_and(|read| read.place.want == place.want);
+            let is_full = self.reads.len() >= count || (competes && !self.supply.as_ref().is_some_and(Supply::allows_next));
             let is_shared = |read: &&mut Read| {
                 read.waiters[0].command.batch == command.batch && !command.is_consumer() && !command.is_tracked()
             };
@@ -115,6 +128,7 @@ impl Readers {
                 remove(transactions, turn);
                 continue;
             } else {
+                self.claim(transactions, key, &place, command);
                 let awaited = stream_reads::reads_of(command, key).into_iter().map(|read| send(transactions, read)).collect();
                 self.reads.push_back(Read { place: place.clone(), waiters: vec![waiter], awaited, replies: Vec::new() });
             }
@@ -123,6 +137,14 @@ impl Readers {
             self.next_count = (2 * count).min(super::rounds::WAVE_COUNT_MAX);
         }
         false
+    }
+
+    fn claim(&mut self, transactions: &Transactions, key: &KeyName, place: &ReaderPlace, command: &Blocking) {
+        let has_next = || transactions.waiters().next_reader(key, place).is_some_and(|(next, _)| next.want == place.want);
+        if self.supply.is_none() && has_next() {
+            self.supply = Some(Supply::of_stream(transactions, key, &place.want));
+        }
+        self.supply.iter_mut().for_each(|supply| supply.claim(command));
     }
 
     fn conclude(&mut self, transactions: &mut Transactions, key: &KeyName, Read { place, waiters, replies, .. }: Read) {

@@ -20,6 +20,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select, TryRecvError, bounded};
 
 use super::readers::Readers;
+use super::supply::Supply;
 use super::{Claimed, LOOKS_MAX, ask_kind, deliver, ends_wait, finish, is_there, read_kind, remove};
 use crate::call::Kind;
 use crate::key::KeyName;
@@ -73,6 +74,8 @@ struct Wave {
     attempts: VecDeque<Attempt>,
     /// The number of attempts of the next wave; 0 once the key was found empty.
     next_count: usize,
+    /// `None` while the round has met only one waiter.
+    supply: Option<Supply>,
 }
 
 struct Attempt {
@@ -209,6 +212,7 @@ fn step(transactions: &mut Transactions, key: &KeyName, stage: Stage) -> Option<
                 last: Turn::FIRST,
                 attempts: VecDeque::new(),
                 next_count: 1,
+                supply: None,
             },
         },
         Stage::Attempting(wave) => wave,
@@ -244,12 +248,19 @@ fn begin_wave(transactions: &mut Transactions, key: &KeyName, wave: &mut Wave) -
         if transactions.rounds.attempting.contains(&turn) || !(is_one_step || wave.attempts.is_empty()) {
             return true;
         }
+        if !wave.attempts.is_empty() && !wave.supply.as_ref().is_some_and(Supply::allows_next) {
+            break;
+        }
         wave.last = turn;
         let seen = (is_one_step && count > 1).then(|| transactions.cores.shared.clock.now());
         if seen.is_some() && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;
         }
+        if wave.supply.is_none() && transactions.waiters().behind(key, turn).is_some() {
+            wave.supply = Some(Supply::of_collection(transactions, key, wave.kind));
+        }
+        wave.supply.iter_mut().for_each(|supply| supply.claim(&waiter.command));
         let core = if seen.is_some() { transactions.core_of(key) } else { client.core.0.into() };
         let (batch, (sender, result)) = (waiter.command.narrowed(key), bounded(1));
         transactions.tell(core, move |core| core.attempt_for_waiter(client, batch, ForWaiter { result: sender, seen }));
@@ -302,5 +313,5 @@ fn release(transactions: &Transactions, follower: Arc<Follower>) {
     }
 }
 
-/// The most attempts of one round at once. Those behind the last element are in vain.
+/// The most attempts of one round at once.
 pub(super) const WAVE_COUNT_MAX: usize = 64;
