@@ -423,3 +423,24 @@ fn a_stream_whose_groups_change_before_its_transaction_is_read_again() {
         assert_loads(Release::Redis8, folder, &expected);
     }
 }
+
+/// Symptom: the export took twice the stream's size from the node. Cause: a ring holds the whole reply of a transaction.
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_long_stream_leaves_a_ring_in_pieces() {
+    let nodes = ring(2, "--memory_size 200 --collection_memory 75");
+    let mut writer = client(&nodes[0]);
+    (0..400).for_each(|_| write(&mut writer, &format!("XADD s * f {}", "x".repeat(100_000))));
+    write(&mut writer, "XGROUP CREATE s g 0; XREADGROUP GROUP g c COUNT 2 STREAMS s >");
+    let peak_kib = |node: &Node| {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap().parse::<usize>().unwrap()
+    };
+    for node in &nodes {
+        let (folder, before_kib) = (Folder::new(), peak_kib(node));
+        export(node, &folder, "").expect(0, &[]);
+        assert!(peak_kib(node) < before_kib + 30_000, "{} KiB after {before_kib}", peak_kib(node));
+        let Some(loaded) = load(Release::Redis8, folder) else { return };
+        assert_eq!(loaded.connect().ask("XLEN s; XPENDING s g"), writer.ask("XLEN s; XPENDING s g"));
+    }
+}

@@ -1,7 +1,8 @@
 //! Writes a stream from the replies of XRANGE, XINFO and XPENDING, for those that DUMP cannot give in the wanted size or form.
 //!
-//! One transaction asks all questions, so entries, groups and pending entries are of one instant. The node still sends the entries in
-//! pieces. The times of consumers and deliveries follow from ages, and may be off by a round trip.
+//! One transaction asks all questions, so entries, groups and pending entries are of one instant. But a ring holds a transaction's
+//! whole reply in memory, so the entries of a long stream are read right after it, up to its last id: only deletes can come between.
+//! The times of consumers and deliveries follow from ages, and may be off by a round trip.
 //!
 //! Lives here: these questions, and the order of the parts. Not here: the picture of the form and its nodes (`types::stream::dump`).
 
@@ -21,23 +22,31 @@ use crate::types::stream::{Id, NodeEntry, write_node};
 pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
     let Links { main, side } = links;
     let Some(needs) = Needs::of(main, side, key.name)? else { return Ok(Written::Gone) };
+    main.send(&[b"MEMORY", b"USAGE", key.name]);
+    let size = number(&main.text()?).unwrap_or(0);
     if needs.has_receipts
+        && size <= DUMP_BYTES_MAX
         && newest_form(family) >= form::STREAM_WITH_PRODUCERS
         && let Some(written) = write_dump(main, key, family, output)?
     {
         return Ok(written);
     }
-    let Some(Snapshot { now_ms, head, groups }) = Snapshot::take(main, key.name)? else { return Ok(Written::Gone) };
+    let is_long = size > TRANSACTION_BYTES_MAX;
+    let Some(Snapshot { now_ms, head, groups }) = Snapshot::take(main, key.name, is_long)? else { return Ok(Written::Gone) };
     let [last, deleted, added, ledger @ ..] = head;
     let form = needs.form().min(newest_form(family));
     output.key(form, key.name, key.deadline_ms)?;
-    let entries = write_entries(main, family, output)?;
+    let link = if is_long { side } else { &mut *main };
+    if is_long {
+        link.send(&[b"XRANGE", key.name, b"-", &last]);
+    }
+    let entries = write_entries(link, family, output)?;
     output.length(entries.count)?;
     write_id(id_of(&last, main)?, output)?;
     if form >= form::STREAM {
         write_id(entries.first, output)?;
         write_id(id_of(&deleted, main)?, output)?;
-        output.length(number(&added).unwrap_or(entries.count))?;
+        output.length(number(&added).unwrap_or(0).max(entries.count))?;
     }
     output.length(groups.len() as u64)?;
     let mut is_reduced = needs.has_receipts || (needs.window != WINDOW_DEFAULT && form < form::STREAM_WITH_PRODUCERS);
@@ -63,10 +72,6 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
 
 /// Writes a stream by DUMP, the only command that shows its producers' ids. `None`, with nothing written, if it is too long for that.
 fn write_dump(link: &mut Link, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Option<Written>, String> {
-    link.send(&[b"MEMORY", b"USAGE", key.name]);
-    if number(&link.text()?) > Some(DUMP_BYTES_MAX) {
-        return Ok(None);
-    }
     link.send(&[b"DUMP", key.name]);
     match link.header_or_error()? {
         Header::Bulk(size) => dump::receive(link, size, key, family, output),
@@ -143,7 +148,7 @@ impl Needs {
     }
 }
 
-/// The first replies of the transaction. XRANGE follows, and then XPENDING and XINFO CONSUMERS for each group.
+/// The first replies of the transaction. XRANGE follows unless the stream is long, and then XPENDING and XINFO CONSUMERS for each group.
 struct Snapshot {
     /// The node's clock, by which it tells ages.
     now_ms: u64,
@@ -160,11 +165,11 @@ struct GroupHead {
 
 impl Snapshot {
     /// `None` if the stream is gone. The transaction names the groups, so it is repeated if they have changed since they were listed.
-    fn take(link: &mut Link, key: &[u8]) -> Result<Option<Self>, String> {
+    fn take(link: &mut Link, key: &[u8], is_long: bool) -> Result<Option<Self>, String> {
         for _ in 0..ATTEMPTS_MAX {
             link.send(&[b"XINFO", b"GROUPS", key]);
             let names: Vec<Vec<u8>> = read_groups(link)?.into_iter().map(|group| group.name).collect();
-            let now_ms = Self::ask(link, key, &names)?;
+            let now_ms = Self::ask(link, key, &names, is_long)?;
             let head = match link.header_if_present()? {
                 Some(Header::Array(count)) => Some(link.pick(count, HEAD_FIELDS)?),
                 _ => None,
@@ -173,7 +178,7 @@ impl Snapshot {
             if head.is_some() && groups.iter().map(|group| &group.name).eq(&names) {
                 return Ok(head.map(|head| Self { now_ms, head, groups }));
             }
-            (0..=2 * names.len()).try_for_each(|_| link.connection.skip_reply().map(drop))?;
+            (0..usize::from(!is_long) + 2 * names.len()).try_for_each(|_| link.connection.skip_reply().map(drop))?;
             if head.is_none() {
                 return Ok(None);
             }
@@ -185,13 +190,15 @@ impl Snapshot {
     }
 
     /// Sends the transaction, and reads up to its first reply. Returns the node's clock.
-    fn ask(link: &mut Link, key: &[u8], groups: &[Vec<u8>]) -> Result<u64, String> {
+    fn ask(link: &mut Link, key: &[u8], groups: &[Vec<u8>], is_long: bool) -> Result<u64, String> {
         // An ordered database refuses TIME within a transaction.
         link.send(&[b"TIME"]);
         link.send(&[b"MULTI"]);
         link.send(&[b"XINFO", b"STREAM", key]);
         link.send(&[b"XINFO", b"GROUPS", key]);
-        link.send(&[b"XRANGE", key, b"-", b"+"]);
+        if !is_long {
+            link.send(&[b"XRANGE", key, b"-", b"+"]);
+        }
         for group in groups {
             link.send(&[b"XPENDING", key, group, b"-", b"+", i64::MAX.to_string().as_bytes()]);
             link.send(&[b"XINFO", b"CONSUMERS", key, group]);
@@ -200,7 +207,7 @@ impl Snapshot {
         link.array()?;
         let (seconds, micros) = number(&link.text()?).zip(number(&link.text()?)).ok_or_else(|| link.unexpected())?;
         // MULTI and each queued command have a status.
-        let commands_count = 3 + 2 * groups.len();
+        let commands_count = 2 + usize::from(!is_long) + 2 * groups.len();
         (0..=commands_count).try_for_each(|_| link.text().map(drop))?;
         if link.array()? != commands_count {
             return Err(link.unexpected());
@@ -226,7 +233,7 @@ struct Entries {
 
 fn write_entries(link: &mut Link, family: Option<Family>, output: &mut Output) -> Result<Entries, String> {
     let pads_lengths = matches!(family, Some(Family::Redis62 | Family::Redis70));
-    let mut all = Entries { count: link.array()? as u64, first: Id::MIN };
+    let mut all = Entries { count: count(link)?, first: Id::MIN };
     let (blank, mut nodes_count, mut node, mut node_bytes) = (output.blank()?, 0, Vec::new(), 0);
     for index in 0..all.count {
         link.array()?;
@@ -365,6 +372,8 @@ const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 /// The longest stream with producers that is read by DUMP, which its core computes in one step.
 const DUMP_BYTES_MAX: u64 = 32 << 20;
+/// The longest stream whose entries are read within the transaction.
+const TRANSACTION_BYTES_MAX: u64 = 8 << 20;
 /// An attempt fails if a group comes or goes within one round trip.
 const ATTEMPTS_MAX: usize = 20;
 const HEAD_FIELDS: [&str; 5] = ["last-generated-id", "max-deleted-entry-id", "entries-added", "iids-added", "iids-duplicates"];
