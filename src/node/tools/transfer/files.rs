@@ -53,7 +53,7 @@ fn write(import: &Import, sources: &[Source], target: &mut Target, progress: &Pr
         let mut survey = source.size().map(|_| Survey::new(import));
         if let Some(survey) = &mut survey {
             overlap.iter_mut().for_each(|overlap| overlap.begin(&source.name));
-            source.read("checking", &mut Checker { survey, overlap: overlap.as_mut() }, progress)?;
+            source.read("checking", &mut Checker { pass: survey, overlap: overlap.as_mut() }, progress)?;
             if !import.may_skip {
                 survey.check_node(&target.members.facts)?;
             }
@@ -61,13 +61,19 @@ fn write(import: &Import, sources: &[Source], target: &mut Target, progress: &Pr
         surveys.push(survey);
     }
     overlap.map(|overlap| overlap.check(&mut target.pipeline.counts)).transpose()?;
+    // A pipe shows its keys only while they are written.
+    let has_pipe = sources.len() > 1 && surveys.iter().any(Option::is_none);
+    let mut overlap = has_pipe.then(|| Overlap::new(&import.databases)).transpose()?;
     for (source, survey) in sources.iter().zip(surveys) {
+        overlap.iter_mut().for_each(|overlap| overlap.begin(&source.name));
         if let Some(survey) = &survey {
             prepare(source, survey, target, progress)?;
         }
-        source.read("importing", &mut Writer { target, is_surveyed: survey.is_some() }, progress)?;
+        let mut writer = Writer { target, is_surveyed: survey.is_some() };
+        source.read("importing", &mut Checker { pass: &mut writer, overlap: overlap.as_mut() }, progress)?;
         target.end_source(progress)?;
     }
+    overlap.map(|overlap| overlap.check(&mut target.pipeline.counts)).transpose()?;
     Ok(target.finish(progress)?)
 }
 
@@ -236,30 +242,38 @@ impl Pass for Survey {
     }
 }
 
-/// The first pass of an import.
-struct Checker<'a> {
-    survey: &'a mut Survey,
-    /// `None` for a single source.
+/// Notes the keys of a pass.
+struct Checker<'a, P> {
+    pass: &'a mut P,
+    /// `None` where no check is needed.
     overlap: Option<&'a mut Overlap>,
 }
 
-impl Sink for Checker<'_> {
+impl<P: Pass> Sink for Checker<'_, P> {
     fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
         self.overlap.iter_mut().try_for_each(|overlap| overlap.add_key(key))?;
-        self.survey.key(key, value)
+        self.pass.key(key, value)
     }
 
     fn counts(&mut self) -> &mut Counts {
-        self.survey.counts()
+        self.pass.counts()
+    }
+
+    fn wants(&self, database: u64) -> bool {
+        self.pass.wants(database)
+    }
+
+    fn expect_commands(&mut self) -> Result<(), Stop> {
+        self.pass.expect_commands()
     }
 }
 
-impl Pass for Checker<'_> {
+impl<P: Pass> Pass for Checker<'_, P> {
     fn command(&mut self, command: &Command, replay: &mut Replay) -> Result<(), Stop> {
         if let Some(overlap) = &mut self.overlap {
             command.each_name(replay.database, |database, name| overlap.add_named(database, name))?;
         }
-        Pass::command(self.survey, command, replay)
+        self.pass.command(command, replay)
     }
 }
 

@@ -188,3 +188,34 @@ fn an_idle_timeout_of_the_node_does_not_end_the_wait_for_a_snapshot() {
         assert_same(&source, &node);
     }
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_long_pause_is_announced() {
+    let Some(source) = RedisServer::start(Release::Redis7, &[]) else { return };
+    let (proxy, node, mut writer) = (Proxy::start(&source.address()), node("1"), source.connect());
+    writer.ask("RPUSH list a");
+    let tool = Tool::follow(&url(&proxy.address), &node);
+    proxy.delay_ranges(Duration::from_millis(600));
+    let writing = std::thread::spawn(move || {
+        while writer.ask("LSET list 0 b") == "OK" {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    });
+    let ending = tool.switch();
+    drop(source);
+    writing.join().unwrap();
+    ending.expect(0, "The writers will wait for about");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_key_that_two_servers_have_is_named() {
+    let [Some(first), Some(second)] = [(); 2].map(|()| RedisServer::start(Release::Redis7, &[])) else { return };
+    let node = node("1");
+    let import = || Tool::start(&format!("{} {}", url(&first.address()), url(&second.address())), &node).end();
+    assert_eq!([first.connect().ask("SET a 1"), second.connect().ask("SET b 2")], ["OK"; 2]);
+    assert!(!import().said.contains("warning"));
+    second.connect().ask("SET a 2");
+    import().expect(0, "several sources have the same keys, and the last one counts (first: key \"a\"");
+}

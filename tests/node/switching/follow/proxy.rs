@@ -20,6 +20,8 @@ struct Shared {
     is_closed: AtomicBool,
     /// If not 0, a replicating connection ends after this many more bytes.
     cut_after_bytes: AtomicUsize,
+    /// Each request for a range of a list waits so long.
+    range_delay: Mutex<Duration>,
     clients: Mutex<Vec<TcpStream>>,
 }
 
@@ -48,6 +50,11 @@ impl Proxy {
         self.shared.cut_after_bytes.store(bytes, Relaxed);
     }
 
+    /// Makes every list as slow to read as a long one that is far away.
+    pub fn delay_ranges(&self, delay: Duration) {
+        *self.shared.range_delay.lock().unwrap() = delay;
+    }
+
     /// Ends all connections, of whatever kind.
     pub fn cut_all(&self) {
         for client in self.shared.clients.lock().unwrap().drain(..) {
@@ -72,8 +79,12 @@ fn join(client: TcpStream, server: TcpStream, shared: &Arc<Shared>) {
     shared.clients.lock().unwrap().push(client.try_clone().unwrap());
     let (shared, has_asked) = (shared.clone(), Arc::new(AtomicBool::new(false)));
     let (is_replica, from, to) = (has_asked.clone(), client.try_clone().unwrap(), server.try_clone().unwrap());
+    let delays = shared.clone();
     std::thread::spawn(move || {
         forward(from, to, |bytes| {
+            if bytes.windows(6).any(|word| word == b"LRANGE") {
+                std::thread::sleep(*delays.range_delay.lock().unwrap());
+            }
             has_asked.fetch_or(bytes.windows(5).any(|word| word == b"PSYNC"), Relaxed);
             bytes.len()
         });

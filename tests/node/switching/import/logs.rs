@@ -164,6 +164,8 @@ fn a_log_cannot_change_the_keys_of_an_earlier_source() {
     import("apart.aof", &log("SELECT 1; INCR moved")).succeeds_with("1 stored");
     import("second.rdb", &snapshot(&[b"\0\x05moved\x012"])).succeeds_with("warning: several sources have the same keys");
     assert_eq!(nodes.connect().ask("GET moved; SELECT 1; GET moved"), "2; OK; 1");
+    let mut piped = super::tool(&format!("--node {} {} -", nodes.address(), first.display()));
+    super::run(&mut piped, &snapshot(&[b"\0\x05moved\x013"])).succeeds_with("warning: several sources have the same keys");
 }
 
 #[test]

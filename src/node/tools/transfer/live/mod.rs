@@ -24,6 +24,7 @@ use self::source::{Server, Source};
 use super::arguments::Import;
 use super::connection::Endpoint;
 use super::counts::Counts;
+use super::overlap::Overlap;
 use super::progress::{Progress, Total};
 use super::rdb::{self, Key, Sink, Value};
 use super::survey::Survey;
@@ -43,7 +44,7 @@ pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String>
     }
     let Some(node) = &import.node else {
         let mut survey = Survey::new(import);
-        let read = sources.iter_mut().try_for_each(|source| read(source, "checking", &mut survey, &progress));
+        let read = sources.iter_mut().try_for_each(|source| read(source, "checking", &mut Watched::of(&mut survey, &progress)));
         progress.end();
         read?;
         return survey.report(import.may_skip);
@@ -52,10 +53,7 @@ pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String>
     if import.follows {
         return follow::run(import, sources.remove(0), target, &progress);
     }
-    let written = sources
-        .iter_mut()
-        .try_for_each(|source| read(source, "importing", &mut target, &progress).and_then(|()| target.end_source(&progress)))
-        .and_then(|()| target.finish(&progress));
+    let written = write(import, &mut sources, &mut target, &progress);
     if written.is_err() {
         // The first error is the one to tell.
         _ = target.abandon(&progress);
@@ -66,10 +64,22 @@ pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String>
     Ok(())
 }
 
-fn read(source: &mut Source, verb: &str, sink: &mut dyn Sink, progress: &Progress) -> Result<(), Stop> {
+fn write(import: &Import, sources: &mut [Source], target: &mut Target, progress: &Progress) -> Result<(), String> {
+    let mut overlap = (sources.len() > 1).then(|| Overlap::new(&import.databases)).transpose()?;
+    for source in sources {
+        overlap.iter_mut().for_each(|overlap| overlap.begin(&source.name));
+        read(source, "importing", &mut Watched { overlap: overlap.as_mut(), ..Watched::of(target, progress) })?;
+        target.end_source(progress)?;
+    }
+    overlap.map(|overlap| overlap.check(&mut target.pipeline.counts)).transpose()?;
+    Ok(target.finish(progress)?)
+}
+
+fn read(source: &mut Source, verb: &str, sink: &mut Watched<'_>) -> Result<(), Stop> {
+    let progress = sink.progress;
     progress.begin(&format!("{verb} {}", source.name), Total::Keys(Some(source.keys_count()?)));
     for server in &mut source.servers {
-        read_server(server, &mut Watched { sink, progress }, progress)?;
+        read_server(server, sink, progress)?;
     }
     source.check_slots()
 }
@@ -95,6 +105,14 @@ fn read_server(server: &mut Server, sink: &mut dyn Sink, progress: &Progress) ->
 struct Watched<'a> {
     sink: &'a mut dyn Sink,
     progress: &'a Progress,
+    /// Set for an import of several sources.
+    overlap: Option<&'a mut Overlap>,
+}
+
+impl<'a> Watched<'a> {
+    fn of(sink: &'a mut dyn Sink, progress: &'a Progress) -> Self {
+        Self { sink, progress, overlap: None }
+    }
 }
 
 impl Sink for Watched<'_> {
@@ -105,6 +123,7 @@ impl Sink for Watched<'_> {
     fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
         requests::check_stop()?;
         self.progress.advance(1);
+        self.overlap.iter_mut().try_for_each(|overlap| overlap.add_key(key))?;
         self.sink.key(key, value)
     }
 

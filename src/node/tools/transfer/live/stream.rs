@@ -79,12 +79,11 @@ impl<'a> Streams<'a> {
         self.progress.begin(&format!("importing {}", self.source.name), Total::Keys(self.source.keys_count().ok()));
         for (stream, server) in self.streams.iter_mut().zip(&self.source.servers) {
             let (input, name) = (stream.reader.source(), format!("the snapshot of {}", server.endpoint.address));
-            let read =
-                rdb::read(input, &name, &mut Watched { sink: self.target, progress: self.progress }).and_then(|summary| {
-                    stream.replay.database = summary.stream_database;
-                    let mark = &mut [0; MARK_BYTES][..input.get_ref().mark_bytes()];
-                    input.read_exact(mark).map_err(|_| Stop::Source(format!("{name} lacks its end; import again")))
-                });
+            let read = rdb::read(input, &name, &mut Watched::of(self.target, self.progress)).and_then(|summary| {
+                stream.replay.database = summary.stream_database;
+                let mark = &mut [0; MARK_BYTES][..input.get_ref().mark_bytes()];
+                input.read_exact(mark).map_err(|_| Stop::Source(format!("{name} lacks its end; import again")))
+            });
             read.map_err(|stop| stream.explain(stop))?;
         }
         Ok(self.target.pipeline.drain()?)

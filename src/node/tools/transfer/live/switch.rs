@@ -143,18 +143,27 @@ struct Difference {
 }
 
 impl Switch<'_> {
-    /// The rounds before the pause, while they get shorter.
+    /// The rounds before the pause, while they get shorter. The last one is a rehearsal, whose time forecasts the pause.
     fn converge(&mut self) -> Result<(), Failure> {
         self.compare_everything()?;
-        let mut before = u64::MAX;
+        let (mut last, mut is_stalled) = (Duration::MAX, false);
         for _ in 0..ROUNDS_MAX {
             self.streams.catch_up()?;
-            let count = self.written().count();
-            if !self.written().is_everything && (count <= PAUSE_KEYS || count >= before - before / 10) {
-                break;
+            let (count, start) = (self.written().count(), Instant::now());
+            match () {
+                () if self.written().is_everything => {}
+                () if count == 0 => return Ok(()),
+                () if is_stalled || (count <= PAUSE_KEYS && last <= SHORT_ROUND) => break,
+                () => {}
             }
-            before = count;
             self.compare_written()?;
+            (is_stalled, last) = (start.elapsed() >= last - last / 10, start.elapsed());
+        }
+        if last > SHORT_ROUND {
+            self.streams.progress.tell(&format!(
+                "The writers will wait for about {}: so long does it take to compare the keys that they keep changing. Ctrl-C calls the switch off.",
+                time(last)
+            ));
         }
         Ok(())
     }
@@ -446,6 +455,8 @@ fn unpause(source: &mut Source) {
 
 /// So few keys are compared in the pause without a further round before it.
 const PAUSE_KEYS: u64 = 2000;
+/// A longer pause is announced. It is half of the second that a pause should take at most.
+const SHORT_ROUND: Duration = Duration::from_millis(500);
 const ROUNDS_MAX: usize = 20;
 /// The pause is renewed while the tool works, so that it ends soon if the tool is killed.
 const LEASE: Duration = Duration::from_secs(10);
