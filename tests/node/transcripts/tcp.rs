@@ -125,7 +125,7 @@ impl Peer for Tcp {
     }
 
     fn receive(&mut self, into: &mut Vec<u8>) -> Arrival {
-        self.receive_within(into, ANSWER_MAX)
+        self.receive_within(into, if std::env::var_os("PBCACHE_TEST_EMULATED").is_some() { 6 * ANSWER_MAX } else { ANSWER_MAX })
     }
 
     fn settle(&mut self, into: &mut Vec<u8>) -> Arrival {
@@ -154,7 +154,7 @@ impl Tcp {
     }
 }
 
-/// Longest time until an expected answer comes, on a busy machine.
+/// Longest time until an expected answer comes, on a busy machine. A node under qemu gets six times as much.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Time in which an answer that should not come would have come.
