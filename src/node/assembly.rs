@@ -6,6 +6,9 @@
 //!
 //! Lives here: the order, and the channels between the threads. Not here: the checks themselves (`start`), the stop (`Node::stop`).
 
+#[cfg(feature = "program")]
+pub(super) mod first_import;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
@@ -296,10 +299,10 @@ impl ControlPlane {
     }
 }
 
-/// What a node does to its process, unless that belongs to another program.
+/// Applies a node's settings to its process, unless that belongs to another program.
 fn claim_process(cores: &Cores, options: &Options, published: &RingState) {
     if cores.shared.services.is_embedded {
-        // Whoever has taken the endings gets no signal.
+        // A host that has taken the endings gets no signal.
         return drop(published.endings());
     }
     process::write_port_file(options);
@@ -379,7 +382,7 @@ fn plan_ring(
         return Err(StartError("a ring of nodes cannot run with --io streams; leave --io at auto.".into()));
     }
     let budget = Budget::new(options, is_ring)?;
-    // What it becomes when others join.
+    // The budget after others have joined.
     let in_ring = if is_ring { budget } else { Budget::new(options, plan.is_some()).unwrap_or(budget) };
     let plan = plan.map(|plan| plan.with_memory(in_ring.handoff_bytes)).filter(|_| io != Backend::Streams);
     Ok((plan, budget, in_ring))
@@ -410,7 +413,7 @@ fn map_memory(options: &Options, arena_bytes: usize, ordered: &OrderedOptions) -
         .map_err(|error| StartError(format!("--memory_size {} cannot be mapped ({error}); lower it.", options.memory_mb)))
 }
 
-/// What the cores share.
+/// The state that the cores share.
 fn shared(config: &Config, plan: Option<&RingPlan>) -> Arc<Shared> {
     let options = &config.options;
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
@@ -434,7 +437,7 @@ fn shared(config: &Config, plan: Option<&RingPlan>) -> Arc<Shared> {
     })
 }
 
-/// What is said of the machine at the start, and its knobs. Each that is wanting is a line for those who want more lines.
+/// The start's hint about the machine, and the findings behind it. Logs each wrong setting at the level `info`.
 fn look_at_machine(options: &Options) -> (Option<String>, Vec<Finding>) {
     let needs = host::Needs { cores: options.cores, connections: options.conn_limit };
     let findings = host::check(&host::Machine::default(), needs);

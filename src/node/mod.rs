@@ -127,6 +127,16 @@ impl Node {
         Ok(node)
     }
 
+    /// As [`Node::start_from`], after `--import_redis_files`. Only for the program `pbcache`, which runs itself for that import.
+    ///
+    /// # Errors
+    /// As `start`.
+    #[cfg(feature = "program")]
+    #[doc(hidden)]
+    pub fn start_in_program(config: Config) -> Result<Self, StartError> {
+        assembly::first_import::start(config, types::built_in())
+    }
+
     /// Calls `ready` when this node has all that it is to own, votes in its ordered groups, and no member refuses it: at once where it is
     /// alone with one copy, else from a thread. Until then it calls `still` now and then.
     pub fn when_ready(&self, still: impl Fn() + Send + 'static, ready: impl FnOnce() + Send + 'static) {

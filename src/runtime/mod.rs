@@ -133,12 +133,12 @@ pub(crate) fn start_core_with(
     ready: impl FnOnce(IoResult<()>) + Send + 'static,
 ) -> Result<std::thread::JoinHandle<Result<(), String>>, IoError> {
     std::thread::Builder::new().name(format!("pbcache-{index}")).spawn(move || {
+        // A core that cannot be pinned only loses some speed. glommio's own pinning fails without /sys.
+        _ = start.cpu.map(|id| core_affinity::set_for_current(core_affinity::CoreId { id }));
         if start.backend == Backend::Epoll {
-            // A core that cannot be pinned only loses some speed.
-            _ = start.cpu.map(|id| core_affinity::set_for_current(core_affinity::CoreId { id }));
             return futures_lite::future::block_on(run_core(Core::new(deps()), start, ready));
         }
-        let executor = LocalExecutorBuilder::new(start.cpu.map_or(Placement::Unbound, Placement::Fixed))
+        let executor = LocalExecutorBuilder::new(Placement::Unbound)
             .name(&format!("pbcache-{index}"))
             .io_memory(IO_MEMORY_BYTES)
             .preempt_timer(if start.backend == Backend::Streams { PREEMPT_TIMER_STREAMS } else { PREEMPT_TIMER })

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests packaging/Containerfile and packaging/compose.yaml without a container engine: see image_engine.py. Needs root.
 
-    tests/packaging/image.py PROGRAM outline|node|ring
+    tests/packaging/image.py PROGRAM outline|node|redis|ring
 
 It runs with a network and processes of its own, so it may use any port, and all containers end with it.
 """
@@ -23,7 +23,8 @@ from image_engine import Container, Image, Limits, Volume, stages_of
 ROOT = Path(__file__).resolve().parents[2]
 COMPOSE_FILE = ROOT / "packaging/compose.yaml"
 STAGES = stages_of(ROOT / "packaging/Containerfile")
-CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
+ENTRY_POINT = "packaging/docker-entrypoint.sh"
+PRIVATE, PUBLIC = "172.18.0.3", "192.0.2.3"
 NAMESPACES = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 READY = ["pbcache", "health", "--ready"]
 KEYS = [f"key{number}" for number in range(300)]
@@ -53,10 +54,11 @@ def build(program, folder):
     results = {
         ("build", "/source/target/release/pbcache"): program,
         ("build", "/source/LICENSE"): ROOT / "LICENSE",
-        ("certificates", CERTIFICATES): CERTIFICATES,
+        (None, ENTRY_POINT): ROOT / ENTRY_POINT,
     }
-    assert {stage for stage, _ in results} <= {stage.name for stage in STAGES}
-    return Image(STAGES[-1], folder / "root", results)
+    assert {stage for stage, _ in results} <= {None, *(stage.name for stage in STAGES)}
+    assert f"!/{ENTRY_POINT}" in (ROOT / ".dockerignore").read_text().splitlines()
+    return Image(STAGES, folder / "root", results)
 
 
 def outline(_program, folder):
@@ -83,7 +85,7 @@ def outline(_program, folder):
 
 
 def node(program, folder):
-    """`docker run pbcache`, then with variables, arguments and a volume, and with the command of a Redis."""
+    """`docker run pbcache`, then with variables, arguments and a volume, and with the command of a memcached."""
     image = build(program, folder)
     assert {"11211/tcp", "11211/udp", "11280/tcp"} <= set(image.ports)
     assert image.labels["org.opencontainers.image.licenses"] == "Apache-2.0"
@@ -112,14 +114,49 @@ def node(program, folder):
         step("127.0.0.1", "kept")
         assert kept.stop(signal.SIGTERM) == 0
 
-    command = [*image.entrypoint, "redis-server", "--appendonly", "yes", "--protected-mode", "no"]
-    for count in (1, 2):
-        redis = Container(image, command, {}, [Volume(folder / "redis", "/data")])
-        redis.wait_until_passes(READY)
-        with socket.create_connection(("127.0.0.2", 6379), timeout=30) as connection:
-            connection.sendall(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
-            assert connection.recv(99) == b":%d\r\n" % count
+    memcached = Container(image, [*image.entrypoint, "sh", "-c", "exec memcached -m 64"])
+    memcached.wait_until_passes(image.health_check)
+    memcached.wait_until_passes(READY)
+    assert f"STAT limit_maxbytes {64 << 20}\r\n" in ask("127.0.0.1", "stats\r\n")
+    assert memcached.stop(signal.SIGTERM) == 0
+
+
+def ask_redis(source, line):
+    with socket.create_connection(("127.0.0.1", 6379), timeout=30, source_address=(source, 0)) as connection:
+        connection.sendall(f"{line}\r\n".encode())
+        return connection.makefile().readline().strip()
+
+
+def redis_service(program, folder):
+    """The command, the volume and the health checks of a Redis service."""
+    image, volumes = build(program, folder), [Volume(folder / "redis", "/data")]
+    for address in (PRIVATE, PUBLIC):
+        subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+    volumes[0].folder.mkdir()
+    log = volumes[0].folder / "appendonly.aof"
+    log.write_bytes(written := b"*3\r\n$3\r\nSET\r\n$1\r\nn\r\n$2\r\n40\r\n")
+    os.chown(volumes[0].folder, 999, 999)
+    command = [*image.entrypoint, "redis-server", "--appendonly", "yes"]
+    assert Container(image, command, {}, volumes).wait() == 2, "started on a volume that it cannot write"
+
+    image.user = "999:999"
+    for count in (41, 42):
+        redis = Container(image, command, {}, volumes)
+        redis.wait_until_passes(["redis-cli", "ping"])
+        assert ask_redis(PRIVATE, "INCR n") == f":{count}"
+        assert ask_redis(PUBLIC, "INCR n").startswith("-DENIED")
         assert redis.stop(signal.SIGTERM) == 0
+    assert log.read_bytes() == written
+
+    script = 'exec valkey-server --appendonly yes --requirepass "$VALKEYCLI_AUTH"'
+    redis = Container(image, [*image.entrypoint, "/bin/sh", "-c", script], {"VALKEYCLI_AUTH": "pw"}, volumes)
+    redis.wait_until_passes(image.health_check)
+    assert redis.execute(["redis-cli", "-a", "pw", "ping"]).stdout == "PONG\n"
+    assert redis.execute(["valkey-cli", "--raw", "incr", "n"]).stdout == "43\n"
+    assert ask_redis(PUBLIC, "PING").startswith("-NOAUTH")
+    os.kill(redis.pid(), signal.SIGSTOP)
+    assert redis.execute(image.health_check).returncode == 1, "healthy though it is stopped"
+    redis.stop(signal.SIGKILL)
 
 
 class Project:
@@ -208,7 +245,7 @@ def main():
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     os.umask(0o022)
     with tempfile.TemporaryDirectory(prefix="pbcache-image-", ignore_cleanup_errors=True) as folder:
-        {"outline": outline, "node": node, "ring": ring}[sys.argv[2]](Path(sys.argv[1]), Path(folder))
+        {"outline": outline, "node": node, "redis": redis_service, "ring": ring}[sys.argv[2]](Path(sys.argv[1]), Path(folder))
 
 
 if __name__ == "__main__":

@@ -16,7 +16,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 # Debian's slim image has these, and a program that needs another library would not start there.
-BASE_PROGRAMS = ["sh", "install", "head", "base64", "cat"]
+BASE_PROGRAMS = ["sh", "install", "head", "base64", "cat", "ln"]
+# The files of the packages that the stage `base` installs.
+PACKAGE_PROGRAMS = {"redis-tools": "redis-cli"}
+CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 BASE_LIBRARIES = re.compile(r"libc\.|libm\.|libgcc_s\.|ld-linux")
 WAIT_SECONDS_MAX = 90
 
@@ -46,14 +49,15 @@ def libraries_of(program):
 
 
 class Image:
-    def __init__(self, stage, root, results):
-        """`results` has, by stage and path, the file that stands in for a result of that stage."""
+    def __init__(self, stages, root, results):
+        """`results` has, by stage and path, the file that stands in for a result of that stage. The build context's stage is None."""
         self.root, self.results = root, results
         self.user, self.entrypoint, self.health_check = "0:0", [], []
         self.environment = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
         self.labels, self.ports, self.workdir = {}, [], "/"
-        self.lay_base()
-        for keyword, rest in stage.instructions:
+        (installation,) = stages[-2].arguments_of("RUN")
+        self.lay_base(installation.split())
+        for keyword, rest in stages[-1].instructions:
             self.interpret(keyword, rest)
 
     def path(self, inside):
@@ -63,8 +67,10 @@ class Image:
         self.path(inside).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, self.path(inside))
 
-    def lay_base(self):
-        for program in map(shutil.which, BASE_PROGRAMS):
+    def lay_base(self, packages):
+        if "ca-certificates" in packages:
+            self.copy(CERTIFICATES, CERTIFICATES)
+        for program in map(shutil.which, BASE_PROGRAMS + [name for package, name in PACKAGE_PROGRAMS.items() if package in packages]):
             self.copy(program, f"/bin/{Path(program).name}")
             for library in libraries_of(program):
                 self.copy(library, library)
@@ -80,9 +86,9 @@ class Image:
 
     def interpret(self, keyword, rest):
         if keyword == "COPY":
-            stage, source, target = rest.removeprefix("--from=").split()
+            stage, source, target = [None, *rest.removeprefix("--from=").split()][-3:]
             self.copy(self.results[stage, source], target)
-            if os.access(self.path(target), os.X_OK):
+            if stage and os.access(self.path(target), os.X_OK):
                 for library in libraries_of(self.path(target)):
                     assert BASE_LIBRARIES.match(Path(library).name), f"the base image lacks {library}"
                     self.copy(library, library)

@@ -21,8 +21,6 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const FUNCTION_LINES_MAX: usize = 70;
 /// Longest file, in lines, without its test module.
 const FILE_LINES_MAX: usize = 900;
-/// Doc lines of older files that begin with "What" or "Who". The number may only fall.
-const UNNAMED_SUBJECTS_MAX: usize = 579;
 
 /// A source file and where it lies below the root.
 struct Source {
@@ -79,7 +77,7 @@ fn no_new_doc_comment_leaves_its_subject_unnamed() {
         line.strip_prefix("/// ").or(line.strip_prefix("//! "))
     });
     let count = comments.filter(|comment| comment.starts_with("What ") || comment.starts_with("Who ")).count();
-    assert!(count <= UNNAMED_SUBJECTS_MAX, "{count} doc lines begin with \"What\" or \"Who\": name the subject in yours");
+    assert_eq!(count, 0, "{count} doc lines begin with \"What\" or \"Who\": name the subject in yours");
 }
 
 /// The Rust files below a folder of the repository.

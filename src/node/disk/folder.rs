@@ -13,7 +13,7 @@
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::state::{self, ITEMS_PREFIX, LOG_FOLDER, Membership, SNAPSHOT_PREFIX, Snapshot, State};
@@ -45,7 +45,7 @@ impl Folder {
     pub fn open(path: &Path, config: &Config, adopts: bool) -> Result<Self, String> {
         let (place, options) = (path.display(), &config.options);
         let made = std::path::absolute(path).and_then(|path| make(&path).map(|()| path));
-        let path = made.map_err(|error| format!("--data_dir {place} cannot be made: {error}; give another folder."))?;
+        let path = made.map_err(|error| unmade(path, &error))?;
         let lock = lock(&path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => {
                 format!("--data_dir {place} is in use by another process; stop it, or give another folder.")
@@ -193,6 +193,22 @@ pub(in crate::node) fn make(path: &Path) -> io::Result<()> {
     let missing_count = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     path.ancestors().skip(1).take(missing_count).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// The sentence for a data folder that cannot be made. A volume that Redis has used belongs to the user of its image.
+pub(in crate::node) fn unmade(path: &Path, error: &io::Error) -> String {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    let parent = absolute.ancestors().find_map(|folder| Some((folder.display(), folder.metadata().ok()?)));
+    let remedy = match (error.kind(), parent) {
+        (io::ErrorKind::PermissionDenied, Some((name, facts))) if facts.uid() != 0 => {
+            let owner = format!("{}:{}", facts.uid(), facts.gid());
+            format!("run the node as the owner of {name} (in a Compose file, `user: \"{owner}\"`), or ")
+        }
+        (io::ErrorKind::PermissionDenied, Some((name, _))) => format!("give {name} to the node's user by chown, or "),
+        (io::ErrorKind::ReadOnlyFilesystem, Some((name, _))) => format!("mount a writable volume on {name}, or "),
+        _ => String::new(),
+    };
+    format!("--data_dir {} cannot be made: {error}; {remedy}give another folder.", path.display())
 }
 
 /// The sentence for a write that has failed.

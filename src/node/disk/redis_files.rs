@@ -1,7 +1,7 @@
-//! Redis' own files in `dir` or `--data_dir`. A node never loads or changes them, so it must not start beside them in silence.
+//! Redis' own files in `dir` or `--data_dir`. A node never changes them, and must not start beside them in silence.
 //!
 //! Lives here: finding them, the refusal and the warning, our own folder beside them. Not here: their names in a redis.conf (`options::redis_conf`), reading them
-//! (`pbcache import`).
+//! (`pbcache import`, `first_import`).
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -44,8 +44,17 @@ pub fn check(config: &Config) -> Result<(), String> {
             "{path} {subject} data of Redis, which a node does not load by itself; start with --ignore_redis_files, then run `{command}`."
         ));
     }
-    log::warn!("{path} is Redis' and is not loaded; if its data is still missing here, run `{command}`, or else move it away");
+    log::warn!(
+        "{path} is Redis' and is not loaded by this start; if its data is still missing here, run `{command}`, or else move it away"
+    );
     Ok(())
+}
+
+/// The file or folder that holds the current data of the Redis that these directives describe.
+#[cfg(feature = "program")]
+pub fn current(config: &Config) -> Option<&PathBuf> {
+    let conf = &config.redis.conf;
+    conf.files.iter().take(conf.current_files_count).find(|file| may_hold_data(file))
 }
 
 /// Whether a name in a data folder is that of a file of Redis.

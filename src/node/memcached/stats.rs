@@ -701,6 +701,7 @@ mod tests {
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
         // Shown by `Config::fixed_settings`.
         expected.extend(["probe_port", "log_format", "collection_memory", "ignore_redis_files", "redis_events", "use"]);
+        expected.extend(["import_redis_files", "trust_private_networks"]);
         expected.extend(["flash", "flash_write_mb", "flash_compression", "flash_value_min"]);
         // Shown by `CONFIG GET`.
         expected.extend(["redis_cluster", "redis_config"]);

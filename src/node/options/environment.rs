@@ -48,6 +48,12 @@ impl Environment {
         Ok(all)
     }
 
+    /// memcached's file of SASL passwords, for a start with `-S` and no users of its own.
+    pub(super) fn sasl_users(&self) -> Option<Setting> {
+        let path = self.0.get(SASL_FILE)?.to_str()?;
+        Some(Setting { origin: Some(SASL_FILE.into()), ..Setting::new("users_file", path) })
+    }
+
     /// A warning for each variable that is nearly an option's.
     pub(super) fn remarks(&self) -> impl Iterator<Item = String> {
         let unknown = self.0.keys().filter(|variable| rows().all(|row| variable_of(row.name) != **variable));
@@ -70,7 +76,7 @@ fn variable_of(option: &str) -> String {
 /// Kubernetes and Docker's links set `PBCACHE_PORT=tcp://10.0.0.1:11211` for a service pbcache, and `PBCACHE_ADMIN_PORT` for pbcache-admin.
 fn is_candidate(variable: &str, value: &str) -> bool {
     let is_link = variable.ends_with("_PORT") && ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
-    variable.to_ascii_uppercase().starts_with(PREFIX) && !value.is_empty() && !is_link
+    (variable.to_ascii_uppercase().starts_with(PREFIX) || variable == SASL_FILE) && !value.is_empty() && !is_link
 }
 
 /// The option for another spelling, an alias, a name without `_FILE` or `_SIZE`, or a name with one typing error.
@@ -95,3 +101,4 @@ pub(super) fn is_one_edit_apart(one: &[u8], other: &[u8]) -> bool {
 }
 
 const PREFIX: &str = "PBCACHE_";
+const SASL_FILE: &str = "MEMCACHED_SASL_PWDB";

@@ -44,6 +44,14 @@ pub(super) fn forgive(mut words: Vec<String>) -> Vec<String> {
     words
 }
 
+/// Takes a final `>> FILE 2>&1` away. Some files of options have it for a shell, systemd passes it on, and memcached ignores it.
+pub(super) fn take_redirection(words: &mut Vec<String>) -> Option<String> {
+    let end = words.len() - usize::from(words.last()? == "2>&1");
+    let [.., before, arrow, _] = &words[..end] else { return None };
+    let is_value = last_option(before).is_some_and(|row| !row.value().is_empty()) || before == "--requirepass";
+    (arrow == ">>" && !is_value).then(|| words.split_off(end - 2).join(" "))
+}
+
 /// Reads `"-m 64"` and `"--port 1"` as an option with its value: Helm charts for memcached give both in one word. Values stay as they are.
 pub(super) fn attach_values(words: &[String]) -> Vec<String> {
     let mut is_value_next = false;

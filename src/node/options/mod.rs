@@ -126,11 +126,11 @@ pub struct Options {
     pub redis_port: Option<u16>,
     /// Databases that Redis clients may choose from.
     pub databases: u8,
-    /// What some of them are for, by number; each is there once.
+    /// The properties of some of them, by number; each is there once.
     pub properties: Vec<(u8, Properties)>,
     /// Addresses to listen on; none where a unix socket is all.
     pub addresses: Vec<SocketAddr>,
-    /// Who may connect.
+    /// The networks that may connect.
     pub incoming: Vec<IpNet>,
     /// Unix socket to listen on.
     pub unix_socket: Option<PathBuf>,
@@ -154,7 +154,7 @@ pub struct Options {
     pub removal_after_s: u32,
     /// Where others reach this node.
     pub advertise: Option<String>,
-    /// Who this node is.
+    /// This node's id.
     pub node_id: Option<String>,
     /// Its share, if given.
     pub weight: Option<u32>,
@@ -184,7 +184,7 @@ pub struct Options {
     pub protocols: Protocols,
     /// HTTP: what is served, what a miss is answered, names that were given. See `http_rules`.
     pub http: http::Rules,
-    /// What several nodes own is not worked on at once.
+    /// Commands on keys of several nodes are refused.
     pub cross_node_disabled: bool,
     /// Every CAS value is shown as 0.
     pub cas_disabled: bool,
@@ -222,9 +222,9 @@ pub struct Options {
     pub delimiter: char,
     /// Commands are counted by prefix from the start: `-D` was given.
     pub detail: bool,
-    /// What was accepted without effect; logged once at start.
+    /// Options that were accepted without effect; logged once at start.
     pub notices: Vec<String>,
-    /// What was accepted and means something else here, a sentence each; logged at start.
+    /// A sentence for each option that was accepted with another meaning; logged at start.
     pub remarks: Vec<String>,
 }
 
@@ -252,7 +252,7 @@ pub struct RingNode {
     pub weight: u32,
     /// Its zone.
     pub zone: String,
-    /// Who it is, if not its address.
+    /// Its id, if that is not its address.
     pub id: Option<String>,
 }
 
@@ -347,7 +347,13 @@ impl Config {
 
     #[cfg(feature = "program")]
     fn parse_without(refused: &[&str], words: Vec<String>, environment: &Environment, cpus: usize) -> Result<Self, Refusal> {
-        let Sources { settings, conf, notices, remarks, variables } = Sources::read(&mistakes::forgive(words), environment)?;
+        let mut words = mistakes::forgive(words);
+        let redirection = mistakes::take_redirection(&mut words);
+        let Sources { mut settings, conf, notices, remarks, variables } = Sources::read(&words, environment)?;
+        let given = Values(settings.iter().collect());
+        let has_users = given.text("users_file").or(given.text("requirepass_file")).is_some() || conf.is_on();
+        let lacks_users = given.is_set("enable_sasl") && !has_users;
+        settings.extend(environment.sasl_users().filter(|_| lacks_users));
         let values = Values(settings.iter().collect());
         if let Some(cause) = conf.cause.as_ref().filter(|_| !refused.is_empty()) {
             return Err(Refusal::Wrong(format!(
@@ -362,7 +368,7 @@ impl Config {
         let defaults = uses::defaults(&values, &conf);
         let values = Values(defaults.iter().chain(&settings).collect());
         let mut config = Self::checked(&values, conf, cpus).map_err(|mistake| values.refusal(mistake))?;
-        config.options.notices.extend(notices);
+        config.options.notices.extend(notices.into_iter().chain(redirection));
         config.options.remarks.extend(remarks.into_iter().chain(environment.remarks()));
         Ok(Self { variables, ..config })
     }
@@ -472,7 +478,7 @@ impl Options {
         )))
     }
 
-    /// What HTTP is told: the names of the ring's nodes are names of this one, too.
+    /// The rules for HTTP, in which the names of the ring's nodes are names of this one too.
     pub fn http_rules(&self) -> http::Rules {
         let nodes = self.ringnodes.iter().map(|node| &node.address).chain(&self.advertise);
         let names = nodes.filter_map(|node| http::parse_host(node.as_bytes())).map(|name| String::from_utf8_lossy(name).into());
@@ -584,5 +590,5 @@ impl Options {
     }
 }
 
-/// What `--license` prints.
+/// The text that `--license` prints.
 const LICENSE: &str = concat!("pbcache ", env!("CARGO_PKG_VERSION"), ", licensed under ", env!("CARGO_PKG_LICENSE"), "\n");

@@ -6,9 +6,11 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use ipnet::IpNet;
+
 use super::Options;
 use super::mistakes::{Mistake, conflict};
-use super::values::Values;
+use super::values::{PRIVATE_NETWORKS, Values};
 use crate::limits;
 use crate::protocol::Protocols;
 use crate::runtime::shared::services::SentinelOptions;
@@ -22,6 +24,8 @@ pub(super) const NAMES: &[&str] = &[
     "redis_sentinel_port",
     "collection_memory",
     "ignore_redis_files",
+    "import_redis_files",
+    "trust_private_networks",
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +41,10 @@ pub(crate) struct RedisOptions {
     pub collection_percent: Option<u8>,
     /// `--ignore_redis_files`.
     pub ignores_files: bool,
+    /// `--import_redis_files`.
+    pub imports_files: bool,
+    /// `--trust_private_networks`.
+    trusts_private_networks: bool,
     pub conf: RedisConf,
 }
 
@@ -60,6 +68,12 @@ pub(crate) struct RedisConf {
     pub keeps_default_user: bool,
     /// Where Redis would have its data; first the file that it would load.
     pub files: Vec<PathBuf>,
+    /// The first so many of `files` hold this server's current data. The others may be stale, or another server's.
+    pub current_files_count: usize,
+    /// The data folder that the directives give, also if the node needs none.
+    pub data_dir: PathBuf,
+    /// A directive sets `protected-mode`.
+    pub has_protected_mode: bool,
     /// `--data_dir` follows from `dir` and `dbfilename`.
     pub is_data_dir_derived: bool,
     pub log_file: Option<PathBuf>,
@@ -111,8 +125,13 @@ impl RedisOptions {
             sentinel: sentinel(values, options, has_port)?,
             collection_percent: values.text("collection_memory").map(|_| values.number("collection_memory") as u8),
             ignores_files: values.is_set("ignore_redis_files"),
+            imports_files: values.is_set("import_redis_files"),
+            trusts_private_networks: values.is_set("trust_private_networks"),
             conf,
         };
+        if values.all("redis_sentinel").any(|name| Some(name) != values.text("redis_sentinel")) {
+            options.remarks.push("a node has one master's name, so only the last --redis_sentinel counts".into());
+        }
         redis.all_settings().for_each(|(name, value)| anticipate(options, &name, &value));
         Ok(redis)
     }
@@ -128,12 +147,27 @@ impl RedisOptions {
         self.all_settings().filter(|(other, _)| other == name).last().map(|(_, value)| value.to_ascii_lowercase())
     }
 
+    /// Whether the node starts in `protected-mode`.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.setting("protected-mode").is_some_and(|value| value == "yes")
+    }
+
+    /// The networks that protected mode admits beside loopback. An operator who has asked for that mode gets none.
+    pub(crate) fn trusted_networks(&self) -> Vec<IpNet> {
+        let is_asked_for = self.conf.has_protected_mode || self.settings.iter().any(|(name, _)| name == "protected-mode");
+        let networks = PRIVATE_NETWORKS.iter().filter(|_| self.trusts_private_networks && !is_asked_for);
+        networks.filter_map(|network| network.parse().ok()).collect()
+    }
+
     /// The options with their values, for `stats settings`.
-    pub(super) fn settings(&self) -> [(&'static str, String); 3] {
+    pub(super) fn settings(&self) -> [(&'static str, String); 5] {
+        let word = |is_on| if is_on { "yes" } else { "no" }.into();
         [
             ("redis_events", if self.has_ring_events { "ring" } else { "node" }.into()),
             ("collection_memory", self.collection_percent.map_or(COLLECTION_PERCENT.into(), |percent| percent.to_string())),
-            ("ignore_redis_files", if self.ignores_files { "yes" } else { "no" }.into()),
+            ("ignore_redis_files", word(self.ignores_files)),
+            ("import_redis_files", word(self.imports_files)),
+            ("trust_private_networks", word(self.trusts_private_networks)),
         ]
     }
 }

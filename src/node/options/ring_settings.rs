@@ -38,6 +38,8 @@ pub(in crate::node) const POLICIES: &[&str] = &[
     "allkeys-lfu",
     "allkeys-random",
     "noeviction",
+    "volatile-lrm",
+    "allkeys-lrm",
 ];
 
 /// Values by their names. A default is left out.

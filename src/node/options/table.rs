@@ -47,7 +47,7 @@ pub enum Bounds {
     Above(u64),
     /// One of these words.
     Words(&'static [&'static str]),
-    /// What is checked where the option is read, in words.
+    /// The form of a value, in words. The code that reads the option checks it.
     Form(&'static str),
 }
 
@@ -66,9 +66,9 @@ pub struct Row {
     pub default: &'static str,
     /// Which values are allowed.
     pub bounds: Bounds,
-    /// What the bounds do not say, behind them; empty for nothing.
+    /// Text that follows the bounds in the help; empty for none.
     pub note: &'static str,
-    /// What it means, in a sentence.
+    /// The option's meaning, in a sentence.
     pub doc: &'static str,
     /// Heading in the help.
     pub group: &'static str,
@@ -118,7 +118,7 @@ impl Row {
         self
     }
 
-    /// What is allowed, as errors and help say it; empty if everything is.
+    /// The allowed values, as errors and help say them; empty if all are allowed.
     pub fn allowed(&self) -> String {
         let unit = match self.value() {
             "SECONDS" => " seconds (or with ms, s, m, h or d)",
@@ -272,6 +272,8 @@ pub const ROWS: &[Row] = &[
     row(NETWORK, "incoming_ip", Many("CIDR"), "loopback and private ranges")
         .bounds(Form("a network such as 10.0.0.0/8 or fd00::/8, or an address"))
         .doc("Networks that may connect. The node closes other connections without reading from them."),
+    row(NETWORK, "trust_private_networks", Nothing, "")
+        .doc("With Redis' defaults, serve private networks without a password, as a container needs it. A `protected-mode` that is given overrides this option."),
     row(NETWORK, "unix_socket", One("PATH"), "")
         .short('s')
         .doc("Listen on this unix socket. Turns TCP off unless --port, --ip or --shard_ports is given."),
@@ -408,6 +410,8 @@ pub const ROWS: &[Row] = &[
         .doc("Start even if non-evictable data on disk is damaged or missing. The node keeps the damaged files aside. Give this option for one start only."),
     row(DISK, "ignore_redis_files", Nothing, "")
         .doc("Start although a dump.rdb or an append-only file of Redis lies in --data_dir or in Redis' `dir`. The node neither loads nor changes these files; `pbcache import` loads them."),
+    row(DISK, "import_redis_files", Nothing, "")
+        .doc("At the first start of a standalone node with Redis' defaults, import the files that Redis has left in `dir`, before any client can connect. They stay unchanged. --ignore_redis_files overrides this option."),
     row(DISK, "flash", Many("PATH:SIZE"), "")
         .bounds(Form("a file and its size, such as /mnt/ssd/pbcache:100g; with --data_dir, the size alone"))
         .doc("Keep cold values in this file, so that the node holds more than fits in memory. Keys stay in memory. Give one file for each device."),
@@ -596,7 +600,7 @@ pub const ROWS: &[Row] = &[
         .doc("memcached's -o settings. `idle_timeout`, `ssl_*`, `ext_path` and `ext_item_size` work, tuning settings have no effect, and `proxy_*` is refused."),
 ];
 
-/// What one of memcached's `-o` settings means here.
+/// The meaning of one of memcached's `-o` settings here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extended {
     /// The same as this option, value included.

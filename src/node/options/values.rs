@@ -143,7 +143,7 @@ impl<'a> Values<'a> {
         Ok(())
     }
 
-    fn all(&self, name: &str) -> impl DoubleEndedIterator<Item = &'a str> {
+    pub(super) fn all(&self, name: &str) -> impl DoubleEndedIterator<Item = &'a str> {
         self.0.iter().copied().filter(move |setting| setting.name == name).map(|setting| setting.value.as_str())
     }
 
@@ -329,7 +329,7 @@ impl<'a> Values<'a> {
         }
     }
 
-    /// What was given and has no effect, as it was typed.
+    /// The given options that have no effect, as they were typed.
     fn notices(&self) -> Vec<String> {
         let inert = ["max_reqs_per_event", "slab_min_size", "slab_growth_factor", "napi_ids"];
         let options = inert.iter().filter(|name| self.text(name).is_some()).map(|name| format!("--{name}"));

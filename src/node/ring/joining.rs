@@ -29,7 +29,7 @@ use crate::node::control::files::is_full;
 use crate::node::control::rpc::{self, AskError, PeerReply, Request, RpcClient, Security};
 use crate::node::options::ring::RingOptions;
 use crate::node::options::{self, Config, Options};
-use crate::node::start::{StartError, signals};
+use crate::node::start::{StartError, signals, supervisor};
 use crate::peer::refusal::Cause;
 use crate::placement::NodeId;
 use crate::runtime::os::clock::unix_ms;
@@ -330,6 +330,7 @@ fn ask_seeds(seeds: &[String], options: &Options, own: &str, client: &RpcClient)
         };
         if said.is_none_or(|said| said.elapsed() >= SAY_PAUSE) {
             log::warn!("no node of --join answers so far ({trouble}); this node does not listen until one answers");
+            supervisor::ask_for_time(3 * SAY_PAUSE.as_secs());
             said = Some(Instant::now());
         }
         thread::sleep(ASK_PAUSE);

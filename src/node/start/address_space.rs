@@ -41,7 +41,7 @@ fn refusal(error: &io::Error, needed_bytes: usize, is_ordered: bool) -> StartErr
     ))
 }
 
-/// What the process has mapped so far counts against the same limit.
+/// The process's mappings so far, which count against the same limit.
 fn mapped_bytes() -> usize {
     proc_bytes("/proc/self/status", "VmSize:").unwrap_or(0)
 }

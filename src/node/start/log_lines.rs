@@ -4,7 +4,7 @@
 //!   a core: warn!(..) --> queue, or counted as lost --> thread `pbcache-log` --> standard error: a terminal, a pipe, a disk that is busy
 //! ```
 //!
-//! Whoever writes a line never waits for who reads it: a pager that stands still, or a disk in the middle of a sync, would stop a core.
+//! A writer never waits for the log's reader: a pager that stands still, or a disk in the middle of a sync, would stop a core.
 //!
 //! Lives here: the logger, its formats, the queue and its thread. Not here: what is worth a line (`log::warn!` or `event!` where it happens).
 

@@ -29,7 +29,7 @@ const AGAIN: &str = "PBCACHE_STARTED_AGAIN";
 /// Time between two attempts of `when_free`.
 const CLAIM_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Who waits in the foreground until a node that goes on in the background listens.
+/// The process that waits in the foreground until a node that goes on in the background listens.
 #[must_use]
 pub struct Parent(Option<OwnedFd>);
 
@@ -195,11 +195,15 @@ pub fn start_again(seeds: &[String]) -> StartError {
     ))
 }
 
+/// The file of this program, also after an upgrade has removed it.
+pub(in crate::node) fn program() -> PathBuf {
+    std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
+}
+
 /// The command that executes this program again, with the same words.
 pub(in crate::node) fn again() -> Command {
     let mut words = std::env::args_os();
-    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
-    let mut command = Command::new(program);
+    let mut command = Command::new(program());
     words.next().into_iter().for_each(|name| _ = command.arg0(name));
     command.args(words).env(AGAIN, "1");
     command

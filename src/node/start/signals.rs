@@ -15,7 +15,7 @@ static BLOCKED: AtomicBool = AtomicBool::new(false);
 /// The node has sent SIGTERM to itself, and has logged its reason.
 static IS_RAISED: AtomicBool = AtomicBool::new(false);
 
-/// What SIGHUP does.
+/// The reloads that SIGHUP runs.
 static ON_HANGUP: Mutex<Vec<Box<dyn Fn() + Send>>> = Mutex::new(Vec::new());
 
 /// Has the thread in `wait` call `reload` at every SIGHUP.

@@ -45,10 +45,11 @@ fn admitted(config: &Config, is_open: bool) -> String {
     let is_local = |address: &SocketAddr| address.ip().is_loopback();
     // A node without an address listens on all of them for `--redis_port`.
     let listens_locally = addresses.iter().all(is_local) && (!addresses.is_empty() || config.options.redis_port.is_none());
-    let is_protected = is_open && config.redis.setting("protected-mode").is_some_and(|value| value == "yes");
+    let is_protected = is_open && config.redis.is_protected();
     let origin = match () {
         () if config.is_closed_to_clients => return "only this program and other nodes may connect".into(),
-        () if listens_locally || is_protected => "this machine".into(),
+        () if listens_locally || (is_protected && config.redis.trusted_networks().is_empty()) => "this machine".into(),
+        () if is_protected => "private networks".into(),
         () if incoming.iter().any(|network| network.prefix_len() == 0) => "any address".into(),
         () if config.options.admits_private_networks() => "private networks".into(),
         () => Vec::from_iter(incoming.iter().map(ToString::to_string)).join(", "),

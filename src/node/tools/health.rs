@@ -2,6 +2,7 @@
 //!
 //! It reads the node's own options, and asks `--probe_port`, or else the admin port. It connects from loopback, so it reaches only this
 //! machine, and neither `--incoming_ip` nor `--admin_tls` stands in its way.
+//! A node with Redis' defaults and a password has neither port: `--container` sends it a PING.
 //!
 //! Lives here: the choice of the port, the request, the exit code. Not here: the answers (`admin::probes`).
 
@@ -10,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use clap::Command;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::usage;
 use crate::node::options::{Config, Refusal, table};
@@ -40,9 +41,15 @@ pub fn run(arguments: impl Iterator<Item = String>) -> u8 {
 pub(super) fn command() -> Command {
     let detail = "Give it the node's options, variables or --config. It asks /healthz on --probe_port, or else on the admin port, and \
                   waits 4 s at most.";
-    usage::command("health", "pbcache health [--ready] [OPTIONS OF THE NODE]", "Check a node on this machine.", detail)
-        .arg(usage::switch("ready", "Ask /readyz: whether the node should get clients."))
-        .after_help("Exit code: 0 if the check passes, 1 if not.")
+    usage::command(
+        "health",
+        "pbcache health [--ready] [--container | OPTIONS OF THE NODE]",
+        "Check a node on this machine.",
+        detail,
+    )
+    .arg(usage::switch("ready", "Ask /readyz: whether the node should get clients."))
+    .arg(usage::switch("container", "Read the options from the container's node. Without such a port, send it a PING."))
+    .after_help("Exit code: 0 if the check passes, 1 if not.")
 }
 
 fn check(mut words: Vec<String>) -> Result<String, String> {
@@ -51,12 +58,19 @@ fn check(mut words: Vec<String>) -> Result<String, String> {
     }
     let path = if words.iter().any(|word| word == "--ready") { "/readyz" } else { "/healthz" };
     words.retain(|word| word != "--ready");
+    let is_container = words == ["--container"];
+    if is_container {
+        words = words_of_node().ok_or("no node runs in this container.")?;
+    }
     words.insert(0, "pbcache".into());
     let config = match Config::parse_with_environment(words, preflight::cpus_count()) {
         Ok(config) => config,
         Err(Refusal::Print(text) | Refusal::Wrong(text)) => return Err(text),
     };
-    let address = address_of(&config)?;
+    let address = match address_of(&config) {
+        Err(_) if is_container && path == "/healthz" => return ping(&config),
+        address => address?,
+    };
     let bytes = get(address, path).map_err(|error| format!("no answer from {address}: {error}"))?;
     let answer = Answer::parse(&bytes).ok_or_else(|| format!("{address} does not answer as a node does"))?;
     if let (Some(own), Some(other)) = (expected_name(&config), answer.node)
@@ -69,6 +83,42 @@ fn check(mut words: Vec<String>) -> Result<String, String> {
         503 if !answer.body.is_empty() => Err(answer.body),
         status => Err(format!("{address} gives no result for {path}: status {status}")),
     }
+}
+
+/// The arguments of the oldest other process of this program that has our mounts.
+fn words_of_node() -> Option<Vec<String>> {
+    let links = |pid: u32| ["exe", "ns/mnt"].map(|name| std::fs::read_link(format!("/proc/{pid}/{name}")).ok());
+    let own = std::process::id();
+    let pids = std::fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let pid = pids.filter(|pid| *pid != own && links(*pid) == links(own)).min()?;
+    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let mut words: Vec<String> = String::from_utf8_lossy(&line).split_terminator('\0').skip(1).map(String::from).collect();
+    if words.first().is_some_and(|word| matches!(word.rsplit('/').next(), Some("memcached" | "pbcache"))) {
+        words.remove(0);
+    }
+    Some(words)
+}
+
+/// Any reply shows that a core serves, also the refusal of a client without a password or without TLS.
+fn ping(config: &Config) -> Result<String, String> {
+    let options = &config.options;
+    let reachable = |address: &SocketAddr| match address.ip().is_unspecified() {
+        true => SocketAddr::new(loopback_of(*address), address.port()),
+        false => *address,
+    };
+    let address = match (&options.unix_socket, options.addresses.first()) {
+        (Some(path), _) => SockAddr::unix(path),
+        (None, Some(address)) => Ok(reachable(address).into()),
+        (None, None) => Err(io::ErrorKind::AddrNotAvailable.into()),
+    };
+    let ask = |address: SockAddr| {
+        let mut socket = Socket::new(address.domain(), Type::STREAM, None)?;
+        socket.connect_timeout(&address, TIMEOUT / 2)?;
+        socket.set_read_timeout(Some(TIMEOUT / 2))?;
+        socket.write_all(b"*1\r\n$4\r\nPING\r\n")?;
+        socket.read_exact(&mut [0])
+    };
+    address.and_then(ask).map(|()| "ok".into()).map_err(|error| format!("no answer on the clients' port: {error}"))
 }
 
 fn address_of(config: &Config) -> Result<SocketAddr, String> {

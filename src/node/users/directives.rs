@@ -26,7 +26,9 @@ pub(super) fn read(conf: &RedisConf, catalog: &Catalog) -> Result<Draft, String>
             return Err(directive.sentence("an earlier line has the same user; write all its rules on one line"));
         }
         // Valkey writes `alldbs` for a user that is not restricted to some databases, which no user is here.
-        let rules: Vec<&[u8]> = rules.iter().copied().filter(|rule| *rule != b"alldbs").collect();
+        // Redis 6.2 writes rules for `host:` and `post`, the commands by which it drops HTTP requests.
+        let idle: [&[u8]; 5] = [b"alldbs", b"+host:", b"-host:", b"+post", b"-post"];
+        let rules: Vec<&[u8]> = rules.iter().copied().filter(|rule| !idle.contains(rule)).collect();
         let mut user = User::default();
         let wrong = |why| directive.sentence(&format!("{why}; write rules that Redis 7.2 knows"));
         user.apply_all(&rules, catalog).map_err(|rule| wrong(rule.why))?;

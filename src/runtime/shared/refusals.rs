@@ -9,13 +9,14 @@
 //! Lives here: these rules, the errors, and the thread. Not here: where they apply (`io::listener`, `connection`).
 
 use std::io::Read;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::OnceLock;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, bounded};
+use ipnet::IpNet;
 use socket2::Socket;
 
 use super::services::FULL;
@@ -23,12 +24,15 @@ use super::users::Users;
 use crate::limits;
 use crate::logging::Throttle;
 use crate::runtime::os::clock::unix_ms;
+use crate::sync::lock;
 
 /// The refusals of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     /// `protected-mode`.
     pub is_protected: AtomicBool,
+    /// The networks that protected mode admits beside loopback.
+    pub trusted: Mutex<Vec<IpNet>>,
     /// A client that says nothing is taken for a Redis client.
     pub expects_redis: AtomicBool,
     /// Clients need TLS, which nodes could avoid without a secret.
@@ -47,12 +51,12 @@ struct Surplus {
 }
 
 impl Refusals {
-    /// Refuses a client if `protected-mode` keeps its address out. Only 127.0.0.1 and ::1 are local, as in Redis 7.0.
+    /// Refuses a client if `protected-mode` keeps its address out.
     pub fn deny_unprotected(&self, socket: &Socket, address: IpAddr, users: &Users) -> bool {
         static THROTTLE: Throttle = Throttle::new();
         let address = address.to_canonical();
-        let is_local = address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
-        if !self.is_protected.load(Relaxed) || is_local || !users.is_open() {
+        let is_trusted = || address.is_loopback() || lock(&self.trusted).iter().any(|network| network.contains(&address));
+        if !self.is_protected.load(Relaxed) || !users.is_open() || is_trusted() {
             return false;
         }
         if THROTTLE.allows(&[], (unix_ms() / 1000) as u32) {

@@ -50,6 +50,8 @@ fn switches_take_yes_and_no() {
         "adopt",
         "allow_loss",
         "ignore_redis_files",
+        "import_redis_files",
+        "trust_private_networks",
         "enable_sasl",
         "tls_users",
         "admin_tls",

@@ -10,7 +10,7 @@ mod log;
 mod packages;
 mod probes;
 mod restart;
-mod sandbox;
+pub mod sandbox;
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

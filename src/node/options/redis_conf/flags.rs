@@ -8,6 +8,7 @@
 //! Lives here: which word is whose. Not here: our own words (`settings`), the values of directives (`lines`, `translation`).
 
 use super::{names, words};
+use crate::limits::DATABASES_MAX;
 use crate::node::options::Refusal;
 use crate::node::options::mistakes::last_option;
 use crate::node::options::redis::Directive;
@@ -89,7 +90,9 @@ fn flag(word: &str, behind: &[String], is_of_redis: bool) -> Result<Option<Flag>
     let values = match attached.strip_prefix('=') {
         Some(value) => vec![value.into()],
         None if attached.is_empty() => behind[..count].to_vec(),
-        None if names::is_own(name) && name != "daemonize" => return Ok(None),
+        None if names::is_own(name) && name != "daemonize" && !(name == "user" && attached.trim().contains(' ')) => {
+            return Ok(None);
+        }
         None => words::split(attached).map_err(|sentence| Refusal::Wrong(format!("option --{name}: {sentence}")))?,
     };
     let is_directive = match (name, &values[..]) {
@@ -97,6 +100,7 @@ fn flag(word: &str, behind: &[String], is_of_redis: bool) -> Result<Option<Flag>
         ("user", [_, rule, ..]) => is_of_redis || !rule.starts_with('-'),
         ("daemonize", [value]) if attached.is_empty() => ["yes", "no"].contains(&value.as_str()),
         ("daemonize" | "aclfile" | "log-format", [_]) => is_of_redis,
+        ("databases", [value]) if value.parse::<u32>().is_ok_and(|count| count > DATABASES_MAX.into()) => is_of_redis,
         (_, [value]) => is_of_redis && value.is_empty(),
         _ => false,
     };

@@ -56,6 +56,8 @@ impl<'a> Lines<'a> {
             ("user", [] | [_]) => {
                 return Err(directive.refusal("it needs a name and rules; for the user of the process, write `user = NAME`"));
             }
+            // A Compose file's list passes the quotes on.
+            ("save", [value]) if ["\"\"", "''"].contains(&value.as_str()) => directive.values.clear(),
             (name, [value]) if names::takes_many(name) => {
                 directive.values = value.split_whitespace().map(String::from).collect()
             }

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
-use super::translation::{Translation, is_yes};
+use super::translation::{DEFAULTS, Translation, is_yes};
 use crate::node::options::Refusal;
 use crate::node::options::redis::Directive;
 
@@ -21,6 +21,7 @@ pub(super) fn translate(to: &mut Translation) -> Result<bool, Refusal> {
     to.copy("tls-port", "tls_port");
     to.set_default("port", 6379);
     let protected = to.take_or("protected-mode", "yes");
+    to.sources.conf.has_protected_mode = protected.origin != DEFAULTS;
     to.pass_on(protected);
     to.set_default("incoming_ip", "0.0.0.0/0,::/0");
     // Redis drops HTTP requests, so that no web page reaches it through a browser.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Sources, flags, network};
+use crate::limits::DATABASES_MAX;
 use crate::node::options::Refusal;
 use crate::node::options::redis::{APPEND_FILE, APPEND_FOLDER, DUMP_FILE, Directive, memory};
 use crate::node::options::settings::Setting;
@@ -171,7 +172,13 @@ impl Translation {
         self.sources.conf.may_lower_clients = self.sources.conf.is_on() && !self.has_own("conn_limit");
         self.copy("maxclients", "conn_limit");
         self.copy("timeout", "idle_timeout");
-        self.copy("databases", "databases");
+        match self.take("databases") {
+            Some(databases) if databases.value().parse::<u32>().is_ok_and(|count| count > DATABASES_MAX.into()) => {
+                self.sources.remarks.push(format!("databases is lowered to {DATABASES_MAX}; SELECT refuses the others"));
+                self.set("databases", DATABASES_MAX, &databases);
+            }
+            databases => databases.iter().for_each(|databases| self.set("databases", databases.value(), databases)),
+        }
         for (option, value) in [("conn_limit", "10000"), ("collection_memory", "75"), ("script_seconds", "0")] {
             self.set_default(option, value);
         }
@@ -187,10 +194,14 @@ impl Translation {
         let (saving, others): (Vec<_>, Vec<_>) = stops.into_iter().flatten().partition(asks_for_save);
         self.directives.extend(others);
         let only_at_stop = saving.first().filter(|_| !has_save && !has_log);
-        let dump = self.take_or("dbfilename", DUMP_FILE).value();
+        // With an empty name, older releases made `dir` itself the data folder.
+        let dump = self.take("dbfilename").map(|dump| dump.value());
+        let dump = dump.filter(|name| !name.is_empty() || self.folder.join("state").is_file()).unwrap_or(DUMP_FILE.into());
         let logs = [self.take_or("appenddirname", APPEND_FOLDER).value(), self.take_or("appendfilename", APPEND_FILE).value()];
         let mut files = logs.to_vec();
-        files.insert(if has_log { logs.len() } else { 0 }, dump.clone());
+        let dump_index = if has_log { logs.len() } else { 0 };
+        files.insert(dump_index, dump.clone());
+        self.sources.conf.current_files_count = dump_index + 1;
         files.push(DUMP_FILE.into());
         let has_folder = self.sources.conf.is_on() || !self.folder.as_os_str().is_empty();
         self.sources.conf.files = files.iter().filter(|_| has_folder).map(|name| self.folder.join(name)).collect();
@@ -223,6 +234,7 @@ impl Translation {
             self.sources.conf.is_data_dir_derived = !self.has_own("data_dir");
             self.set_implied("data_dir", data_dir.display());
         }
+        self.sources.conf.data_dir = data_dir;
         Ok(())
     }
 
@@ -333,7 +345,7 @@ const UNSUPPORTED: &[Unsupported] = &[
 const NO_RENAMING: &str =
     "commands keep their names; turn one off by the new name \"\", or for some users by a rule such as -flushall";
 /// The origin of a directive that nobody has given.
-const DEFAULTS: &str = "Redis' defaults";
+pub(super) const DEFAULTS: &str = "Redis' defaults";
 /// Valkey's names for settings of CONFIG, each with Redis' name.
 const VALKEY_NAMES: [(&str, &str); 2] =
     [("commandlog-execution-slower-than", "slowlog-log-slower-than"), ("commandlog-slow-execution-max-len", "slowlog-max-len")];

@@ -162,7 +162,8 @@ fn check_directives(config: &options::Config) -> Result<(), StartError> {
 pub(in crate::node) fn guard(config: &options::Config, services: &Services) {
     services.channels.events.is_ring_wide.store(config.redis.has_ring_events, Relaxed);
     let refusals = &services.refusals;
-    refusals.is_protected.store(config.redis.setting("protected-mode").is_some_and(|value| value == "yes"), Relaxed);
+    refusals.is_protected.store(config.redis.is_protected(), Relaxed);
+    *crate::sync::lock(&refusals.trusted) = config.redis.trusted_networks();
     refusals.expects_redis.store(config.redis.conf.is_on(), Relaxed);
     let value_bytes = config.options.item_bytes_max as usize;
     let takes_long_values = config.redis.conf.is_on() || value_bytes > crate::limits::ITEM_BYTES_DEFAULT;

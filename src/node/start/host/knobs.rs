@@ -12,12 +12,12 @@ use crate::node::start::preflight;
 pub(super) struct Knob {
     name: &'static str,
     why: &'static str,
-    /// What to do where no file can be written.
+    /// The remedy where no file can be written.
     remedy: &'static str,
     look: fn(&Machine, Needs) -> Seen,
 }
 
-/// What a look at a knob brought.
+/// The result of reading a knob.
 struct Seen {
     found: String,
     wanted: String,
@@ -192,7 +192,7 @@ fn irq(machine: &Machine, needs: Needs) -> Seen {
     }
 }
 
-/// What of many is not as wanted: the first ones.
+/// The first few of the values that are not as wanted.
 fn shown(wrong: &[String], count: usize) -> String {
     match wrong {
         [] => format!("all {count} as wanted"),

@@ -1,4 +1,4 @@
-//! What of the machine is in the way of a fast cache: a check list, shared by the node at its start and by `pbtune`.
+//! A check list of the machine's settings that slow a cache, shared by the node at its start and by `pbtune`.
 //!
 //! ```text
 //!   Machine (files below a root) --> check, one per knob --> Finding { found, wanted, why, state, writes } --> log lines, table, plan
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use self::topology::Topology;
 
-/// What a node needs of its machine.
+/// A node's demands on its machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
     /// Data cores.
@@ -44,7 +44,7 @@ pub enum State {
 pub struct Write {
     /// File below `/proc` or `/sys`.
     pub path: PathBuf,
-    /// What to write.
+    /// The value to write.
     pub value: String,
 }
 
@@ -53,17 +53,17 @@ pub struct Write {
 pub struct Finding {
     /// Name for `--only`.
     pub name: &'static str,
-    /// What the knob holds now.
+    /// The knob's current value.
     pub found: String,
-    /// What it should hold.
+    /// The value that it should have.
     pub wanted: String,
     /// Why.
     pub why: &'static str,
     /// How it stands.
     pub state: State,
-    /// What to do by hand, where nothing can be written.
+    /// The manual remedy, where nothing can be written.
     pub remedy: &'static str,
-    /// What would put it right.
+    /// The writes that would correct it.
     pub writes: Vec<Write>,
 }
 
@@ -116,7 +116,7 @@ pub fn check(machine: &Machine, needs: Needs) -> Vec<Finding> {
     knobs::KNOBS.iter().map(|knob| knob.look(machine, needs)).collect()
 }
 
-/// What a node says of its machine when it starts: one line with the command that tells more; `None` if all is as wanted.
+/// One line about the machine for a node's start, with the command that tells more; `None` if all is as wanted.
 pub fn hint(findings: &[Finding], needs: Needs) -> Option<String> {
     let names_of = |state: State| findings.iter().filter(move |finding| finding.state == state).map(|finding| finding.name);
     let wanting: Vec<_> = names_of(State::Wanting).collect();

@@ -36,7 +36,7 @@ use crate::node::ring::status::{Explained, NodeNow, Status};
 use crate::peer::handshake::key_of;
 use crate::peer::refusal::Cause;
 
-/// What `wait` waits where no time is given, in seconds.
+/// The default timeout of `wait`, in seconds.
 const WAIT_DEFAULT_S: u64 = 60;
 /// How often it asks.
 const WAIT_LOOK: Duration = Duration::from_millis(200);
@@ -47,10 +47,10 @@ const ORDER_PATIENCE: Duration = Duration::from_secs(40);
 /// memcached's port.
 const PORT_DEFAULT: u16 = 11211;
 
-/// What a command line has come to.
+/// The result of a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// What is to be printed: to standard output, or to standard error where it went wrong and people read it.
+    /// The text to print: to standard output, or to standard error where it went wrong and people read it.
     pub text: String,
     /// The exit code.
     pub code: u8,

@@ -1,4 +1,4 @@
-//! What nodes tell of their ring, for people.
+//! The nodes' reports about their ring, as text for people.
 //!
 //! Lives here: words and columns. Not here: the facts (`status`, `orders`).
 
@@ -196,7 +196,7 @@ pub(super) fn settings(Report { values, ring, .. }: &Report) -> String {
     if lines.is_empty() { "all settings have their defaults".into() } else { lines.join("\n") }
 }
 
-/// What came of an order.
+/// The result of an order, as text.
 pub fn outcome(outcome: &Outcome) -> String {
     let mut text = outcome.done.clone().map_or(String::new(), |done| format!("{done}\n"));
     let is_plan = outcome.done.is_none();

@@ -19,7 +19,7 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Longest line of an event, in bytes: a ring of 64 nodes needs a tenth of it.
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is known at one moment.
+/// The figures of one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// `/api/v1/node`.

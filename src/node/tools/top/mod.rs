@@ -45,7 +45,7 @@ struct Words {
     json: bool,
 }
 
-/// What happens to a running screen.
+/// An event of a running screen.
 enum News {
     Sample(Box<Sample>),
     /// The node does not answer: a sentence.

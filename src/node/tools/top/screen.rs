@@ -42,7 +42,7 @@ pub struct Line {
     pub text: String,
 }
 
-/// What is to be shown.
+/// The contents of the screen.
 #[derive(Default)]
 pub struct Screen {
     sample: Sample,
@@ -244,13 +244,13 @@ impl Screen {
         std::iter::once(heads.map(String::from).to_vec()).chain(members).collect()
     }
 
-    /// What a node tells of itself, if it does.
+    /// A node's own report, if it has sent one.
     fn report(&self, id: &str) -> Option<&Value> {
         let node = list(&self.sample.nodes, "nodes").iter().find(|node| text(node, "id") == id)?;
         Some(&node["report"]).filter(|report| report.is_object())
     }
 
-    /// What all nodes together keep for one; `own` is what this one knows of it.
+    /// The hints that all nodes together keep for one; `own` is this node's figure.
     fn waiting_for(&self, id: &str, own: &Value) -> Waiting {
         let here = text(&self.sample.ring, "me");
         let others = list(&self.sample.nodes, "nodes").iter().filter(|node| text(node, "id") != here);
@@ -263,7 +263,7 @@ impl Screen {
     }
 }
 
-/// What is kept for a node.
+/// The hints that are kept for a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Waiting {
     keys: f64,
@@ -323,7 +323,7 @@ mod tests {
         assert!(all.contains("0          1,000  25.0 %"), "{all}");
         let away = lines.iter().find(|line| line.starts_with("b:1")).unwrap();
         assert!(away.contains("unreachable for 12 s") && away.contains("west"), "{away}");
-        // What this node keeps and what another one does, but not what this one has told of itself a moment ago.
+        // The sum of this node's hints and another's, without this node's own earlier report.
         assert!(away.contains("1,210") && away.contains("20 s"), "{away}");
         assert!(lines.iter().any(|line| line.starts_with("a:1 (this)  here") && line.contains("2.0 KiB")), "{all}");
     }

@@ -11,7 +11,7 @@ use super::screen::{Line, Style};
 /// Other screen, no cursor; and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
-/// What a terminal has that does not tell its size.
+/// The size of a terminal that does not report one.
 const SIZE_DEFAULT: (usize, usize) = (80, 24);
 /// Ctrl-C and Ctrl-D, which come as bytes here.
 const INTERRUPT: u8 = 3;

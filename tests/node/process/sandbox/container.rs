@@ -122,3 +122,14 @@ fn the_shipped_files_give_a_folder_secrets_and_time_to_stop() {
         assert!(seconds > 5 + LEAVE_DRAIN_MS_MAX / 1000 + 5, "{setting}{seconds}");
     }
 }
+
+/// Symptom: no start on io_uring in a chroot. Cause: glommio reads the CPUs' topology to pin a thread.
+#[test]
+#[ignore = "needs root"]
+fn a_pinned_node_starts_without_sysfs() {
+    inside("sysfs", |namespace| {
+        namespace.raise_loopback();
+        namespace.lose_sysfs();
+        Node::start(&["--cores", "1"]).connect().ask("get k\r\n", "END\r\n");
+    });
+}

@@ -68,6 +68,20 @@ fn each_refusal_of_io_uring_is_one_line_and_the_node_serves() {
     expect_fallback("locked memory is limited to 64 KiB", |command| limited(command, libc::RLIMIT_MEMLOCK, 64 << 10));
 }
 
+/// Symptom: a user's second node ended with "a core cannot start". Cause: the kernel counts locked memory per user.
+#[test]
+#[ignore = "needs root"]
+fn a_node_starts_though_another_has_used_up_the_locked_memory_of_their_user() {
+    let start = || {
+        let port = free_port();
+        let words = ["--cores", "4", "--io", "auto", "--user", "61987"];
+        NodeProcess::spawn(limited(command(port, &words), libc::RLIMIT_MEMLOCK, 2560 << 10), port)
+    };
+    for server in [start(), start()] {
+        server.connect().ask("get k\r\n", "END\r\n");
+    }
+}
+
 #[test]
 fn a_backend_that_is_named_and_forbidden_is_one_sentence_with_the_remedy() {
     for io in ["io_uring", "pump", "streams"] {

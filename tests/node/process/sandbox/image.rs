@@ -24,6 +24,12 @@ fn the_image_runs_a_healthy_node_as_its_user() {
 }
 
 #[test]
+#[ignore = "needs root, PyYAML and redis-cli"]
+fn the_image_takes_the_command_the_volume_and_the_checks_of_a_redis_service() {
+    check("redis");
+}
+
+#[test]
 #[ignore = "needs root and PyYAML"]
 fn the_ring_of_the_compose_file_survives_a_kill_and_a_restart() {
     check("ring");
@@ -32,6 +38,9 @@ fn the_ring_of_the_compose_file_survives_a_kill_and_a_restart() {
 fn check(part: &'static str) {
     if !Command::new("python3").args(["-c", "import yaml"]).output().is_ok_and(|output| output.status.success()) {
         return skip::because("python3-yaml is not installed");
+    }
+    if Command::new("redis-cli").arg("--version").output().is_err() {
+        return skip::because("redis-tools is not installed");
     }
     inside(part, move |_| {
         let mut script = as_in_docker(Command::new("python3"));

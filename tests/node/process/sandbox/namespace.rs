@@ -40,6 +40,16 @@ impl Namespace {
         run("ip", &["address", "replace", "127.0.0.1/8", "dev", "lo"]);
     }
 
+    /// Gives this machine a further address.
+    pub fn add_address(&self, address: &str) {
+        run("ip", &["address", "add", address, "dev", "lo"]);
+    }
+
+    /// Leaves `/sys` empty, as in a chroot.
+    pub fn lose_sysfs(&self) {
+        cover("/sys");
+    }
+
     /// Leaves no address to bind. In a namespace that never had one, the kernel lets a socket bind any.
     pub fn lose_loopback(&self) {
         self.raise_loopback();

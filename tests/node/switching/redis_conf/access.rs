@@ -10,57 +10,78 @@ use support::process::RunToEnd;
 
 use super::Site;
 use crate::process::output_of;
+use crate::process::sandbox::namespace::inside;
 use crate::tls::Authority;
 
-/// The first line for a client that Redis 7.0 does not count as local, although it is on loopback.
-fn ask_as_stranger(server: &Node, request: &str) -> String {
+const PRIVATE: &str = "10.0.0.2";
+const PUBLIC: &str = "192.0.2.2";
+
+/// The first line for a client with this address.
+fn ask_from(source: &str, server: &Node, request: &str) -> String {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
+    socket.bind(&SocketAddr::new(source.parse().unwrap(), 0).into()).unwrap();
     socket.connect(&server.address().into()).unwrap();
     let mut client = Client::new(TcpStream::from(socket));
     client.send(request);
     client.line()
 }
 
+/// Runs a test in a network of its own, which has a private and a public address.
+fn among_strangers(name: &str, test: fn(&Site)) {
+    inside(name, move |namespace| {
+        namespace.raise_loopback();
+        [PRIVATE, PUBLIC].iter().for_each(|address| namespace.add_address(address));
+        test(&Site::new());
+    });
+}
+
 #[test]
+#[ignore = "needs root"]
 fn protected_mode_keeps_strangers_out_while_there_is_no_password() {
-    let site = Site::new();
-    let server = site.start("--save ''");
-    for request in ["PING\r\n", "get k\r\n", "GET /k HTTP/1.1\r\n\r\n"] {
-        assert!(ask_as_stranger(&server, request).starts_with("-DENIED "), "{request}");
-    }
-    let mut client = site.connect();
-    assert_eq!(client.ask("CONFIG SET requirepass pw; AUTH pw"), "OK; OK");
-    assert_eq!(ask_as_stranger(&server, "AUTH pw\r\n"), "+OK");
-    assert_eq!(client.call(&["CONFIG", "SET", "requirepass", ""]), "OK");
-    assert!(ask_as_stranger(&server, "PING\r\n").starts_with("-DENIED "));
-    assert_eq!(client.ask("CONFIG SET protected-mode no"), "OK");
-    assert_eq!(ask_as_stranger(&server, "PING\r\n"), "+PONG");
+    among_strangers("protected", |site| {
+        let server = site.start("--save ''");
+        for request in ["PING\r\n", "get k\r\n", "GET /k HTTP/1.1\r\n\r\n"] {
+            assert!(ask_from(PRIVATE, &server, request).starts_with("-DENIED "), "{request}");
+        }
+        assert_eq!(ask_from("127.0.0.2", &server, "PING\r\n"), "+PONG");
+        let mut client = site.connect();
+        assert_eq!(client.ask("CONFIG SET requirepass pw; AUTH pw"), "OK; OK");
+        assert_eq!(ask_from(PRIVATE, &server, "AUTH pw\r\n"), "+OK");
+        assert_eq!(client.call(&["CONFIG", "SET", "requirepass", ""]), "OK");
+        assert!(ask_from(PRIVATE, &server, "PING\r\n").starts_with("-DENIED "));
+        assert_eq!(client.ask("CONFIG SET protected-mode no"), "OK");
+        assert_eq!(ask_from(PRIVATE, &server, "PING\r\n"), "+PONG");
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn private_networks_are_trusted_unless_protected_mode_is_asked_for() {
+    among_strangers("trusted", |site| {
+        let is_served = |source, server: &Node| ask_from(source, server, "PING\r\n") == "+PONG";
+        let server = site.start("--save '' --trust_private_networks");
+        assert!(is_served(PRIVATE, &server) && !is_served(PUBLIC, &server));
+        assert_eq!(site.connect().ask("CONFIG SET protected-mode yes"), "OK");
+        assert!(!is_served(PRIVATE, &server));
+        drop(server);
+        for setting in ["--protected-mode yes", "--redis_config protected-mode=yes"] {
+            assert!(!is_served(PRIVATE, &site.start(&format!("--save '' --trust_private_networks {setting}"))), "{setting}");
+        }
+    });
 }
 
 /// Symptom: a joiner blamed the handshake. Cause: it took the `-DENIED` line for the length of a message.
 #[test]
+#[ignore = "needs root"]
 fn a_joiner_names_protected_mode() {
-    let site = Site::new();
-    let server = site.start("--save ''");
-    let (port, seed) = (free_port(), server.address().to_string());
-    let mut joiner = Command::new(program());
-    joiner.args([
-        "--cores",
-        "1",
-        "--admin_port",
-        "0",
-        "-p",
-        &port.to_string(),
-        "--ip",
-        "127.0.0.2",
-        "-l",
-        "127.0.0.2",
-        "--join",
-        &seed,
-    ]);
-    let errors = String::from_utf8(joiner.run_to_end().stderr).unwrap();
-    assert!(errors.contains("--join: the server there is in protected mode"), "{errors}");
+    among_strangers("denied", |site| {
+        let server = site.start("--save ''");
+        let (port, seed) = (free_port().to_string(), server.address().to_string());
+        let mut joiner = Command::new(program());
+        joiner.args(["--cores", "1", "--admin_port", "0", "-p", &port, "--ip", PRIVATE, "--join", &seed]);
+        let errors = String::from_utf8(joiner.run_to_end().stderr).unwrap();
+        assert!(errors.contains("--join: the server there is in protected mode"), "{errors}");
+    });
 }
 
 #[test]

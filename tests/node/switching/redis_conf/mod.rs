@@ -4,6 +4,7 @@
 
 mod access;
 mod files;
+mod first_import;
 mod limits;
 mod reading;
 

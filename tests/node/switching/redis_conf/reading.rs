@@ -100,7 +100,7 @@ fn a_directive_that_cannot_be_honoured_is_refused_with_its_line_and_a_remedy() {
         ("requirepass \"hunter2", "quotes are not balanced"),
         ("user ada on hunter2", "write rules that Redis 7.2 knows"),
         ("user ada", "user = NAME"),
-        ("databases 500", "1 to 112"),
+        ("databases 0", "1 to 112"),
         ("dir no/such", "is no folder"),
         ("include none.conf", "none.conf cannot be read"),
         ("include redis.conf", "let none include itself"),
@@ -168,4 +168,33 @@ fn every_setting_of_config_is_a_directive() {
         let name = String::from_utf8_lossy(pair[0].bytes());
         assert!(!parse(&format!("--{name} 1"), "").is_err_and(|error| error.contains("unknown")), "{name}");
     }
+}
+
+#[test]
+fn the_forms_of_public_start_lines_are_taken() {
+    for (words, question, expected) in [
+        (&["--save", "\"\""][..], "CONFIG GET save", "save "),
+        (&["--dbfilename", "", "--dir", "."], "SAVE", "OK"),
+        (&["--databases", "1025", "--hz", "10"], "SELECT 111", "OK"),
+        (&["--maxmemory-policy", "allkeys-lrm"], "CONFIG GET maxmemory-policy", "maxmemory-policy allkeys-lrm"),
+        (&["--user default on >pw ~* +@all +host: +post"], "AUTH pw", "OK"),
+        (&["-m", "64", ">>", "/var/log/memcached.log", "2>&1"], "PING", "PONG"),
+    ] {
+        let site = Site::new();
+        let mut command = site.command("--slow_ms 10");
+        command.args(words);
+        let _server = support::node::Node::spawn(command, site.port);
+        assert_eq!(site.connect().ask(question), expected, "{words:?}");
+    }
+}
+
+#[test]
+fn sasl_without_users_reads_the_file_of_memcacheds_variable() {
+    let site = Site::new();
+    site.write("passwords", "zulip@localhost:pw\n");
+    let mut command = site.command("-S");
+    command.env("MEMCACHED_SASL_PWDB", "passwords");
+    let _server = support::node::Node::spawn(command, site.port);
+    assert!(site.connect().ask("PING").starts_with("NOAUTH"));
+    assert_eq!(site.connect().ask("AUTH zulip@localhost pw"), "OK");
 }

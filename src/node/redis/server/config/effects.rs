@@ -88,6 +88,15 @@ pub(super) fn set_policy(node: &mut NodeState, value: &str) -> Result<(), String
     Ok(())
 }
 
+/// An operator who sets `protected-mode` gets that of Redis, whatever `--trust_private_networks` says.
+pub(super) fn set_protected(node: &mut NodeState, value: &str) {
+    let services = &node.cores.shared.services;
+    services.refusals.is_protected.store(value == "yes", Relaxed);
+    if services.channels.events.has_started.load(Relaxed) {
+        crate::sync::lock(&services.refusals.trusted).clear();
+    }
+}
+
 pub(super) fn set_clients_max(node: &mut NodeState, value: &str) -> Result<(), String> {
     let (cores, most) = (node.options.cores, value.parse().unwrap_or(1));
     if !node.cores.shared.services.is_embedded {

@@ -94,7 +94,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     live("notify-keyspace-events", Events, events::get).set(events::set),
     live("port", Nothing, |node, _| node.options.redis_port.unwrap_or(node.options.port).to_string()).instead("--port or --redis_port"),
     remembered("protected-mode", Switch, "no")
-        .set(|node, value| node.cores.shared.services.refusals.is_protected.store(value == "yes", Relaxed)),
+        .set(effects::set_protected),
     live("proto-max-bulk-len", Memory, |node, _| effects::bulk_length(&node.options))
         .check(|options, value| effects::only(&effects::bulk_length(options), value, "it is fixed at the start; restart the node with --max_item_size"))
         .instead("--max_item_size"),
