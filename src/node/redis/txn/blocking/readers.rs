@@ -33,7 +33,7 @@ pub(super) struct Readers {
     reads: VecDeque<Read>,
     /// The number of reads of the next wave.
     next_count: usize,
-    /// For the group of the last read; `None` while the round has met only one of its consumers.
+    /// For the group of the last read. Asked for only if a second consumer follows.
     supply: Option<Supply>,
 }
 
@@ -109,6 +109,7 @@ impl Readers {
     /// Begins the reads of the next waiters. Returns whether it has stopped at one that is in another attempt.
     fn begin_wave(&mut self, transactions: &mut Transactions, key: &KeyName) -> bool {
         let count = self.next_count;
+        self.supply.take_if(Supply::is_spent);
         while let Some((place, waiter)) = Claimed::next_reader(transactions, key, &self.last) {
             if transactions.rounds.attempting.contains(&waiter.turn) {
                 return true;

@@ -74,7 +74,7 @@ struct Wave {
     attempts: VecDeque<Attempt>,
     /// The number of attempts of the next wave; 0 once the key was found empty.
     next_count: usize,
-    /// `None` while the round has met only one waiter.
+    /// Asked for only if a second waiter follows.
     supply: Option<Supply>,
 }
 
@@ -235,6 +235,7 @@ fn step(transactions: &mut Transactions, key: &KeyName, stage: Stage) -> Option<
 /// Begins the attempts of the next waiters. Returns whether it has stopped at one that is in another attempt.
 fn begin_wave(transactions: &mut Transactions, key: &KeyName, wave: &mut Wave) -> bool {
     let count = wave.next_count;
+    wave.supply.take_if(Supply::is_spent);
     while wave.attempts.len() < count
         && let Some(waiter) = Claimed::next(transactions, key, wave.last)
     {

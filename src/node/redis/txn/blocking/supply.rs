@@ -19,8 +19,8 @@ use crate::types::stream::LOOK;
 #[derive(Default)]
 pub(super) struct Supply {
     reply: Option<Receiver<Vec<u8>>>,
-    /// 0 until the reply has come. Nobody waits for it: the attempts run one by one meanwhile.
-    count: usize,
+    /// `None` until the reply has come. Nobody waits for it: the attempts run one by one meanwhile.
+    count: Option<usize>,
     /// The most elements that the attempts since the request take.
     claimed_count: usize,
     /// The last attempt is sure to find an element.
@@ -51,16 +51,25 @@ impl Supply {
 
     /// Counts an attempt that begins.
     pub fn claim(&mut self, command: &Blocking) {
-        let reply = self.reply.as_ref().and_then(|reply| reply.try_recv().ok());
-        if let Some(Element::Integer(digits)) = reply.as_deref().and_then(Element::first) {
-            self.count = parse_integer(digits).and_then(|count| count.try_into().ok()).unwrap_or(0);
-        }
-        self.is_last_served = self.claimed_count < self.count;
+        self.is_last_served = self.count().is_some_and(|count| self.claimed_count < count);
         self.claimed_count = self.claimed_count.saturating_add(command.count_max());
     }
 
     /// Whether the next attempt may run beside the last one.
     pub fn allows_next(&self) -> bool {
         self.is_last_served
+    }
+
+    /// Whether all counted elements are claimed. The round then asks again, because producers may have added more.
+    pub fn is_spent(&mut self) -> bool {
+        self.count().is_some_and(|count| self.claimed_count >= count)
+    }
+
+    fn count(&mut self) -> Option<usize> {
+        if let Some(reply) = self.reply.as_ref().and_then(|reply| reply.try_recv().ok()) {
+            let number = if let Some(Element::Integer(digits)) = Element::first(&reply) { parse_integer(digits) } else { None };
+            self.count = Some(number.and_then(|number| number.try_into().ok()).unwrap_or(0));
+        }
+        self.count
     }
 }
