@@ -32,6 +32,8 @@ fn the_folders_of_all_releases_arrive_whole_and_a_second_import_changes_nothing(
     let targets = [Nodes::start(1, "--cores 1"), Nodes::start(1, "--cores 4"), Nodes::start(3, "--cores 2")];
     for (release, preamble) in Release::ALL.into_iter().zip(["no", "yes", "yes"]) {
         let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", preamble, "--aof-timestamp-enabled", "yes"];
+        // With `everysec`, Redis answers commands that it has not written yet while a sync is running.
+        let options = [&options[..], &["--appendfsync", "always"]].concat();
         let Some(source) = RedisServer::start(release, &options) else { continue };
         let mut client = source.connect();
         fill_short(&mut client, release);

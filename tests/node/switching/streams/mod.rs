@@ -95,7 +95,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
 #[test]
 #[ignore = "needs Redis 8"]
 fn a_node_takes_every_command_of_an_append_only_file() {
-    let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
+    let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no", "--appendfsync", "always"];
     let Some(redis) = RedisServer::start(Release::Redis8, &options) else { return };
     let (server, mut source) = (Node::start(&["--cores", "2"]), redis.connect());
     newer_streams::keep_in_one_node(&mut source);
