@@ -98,7 +98,7 @@ fn serve(config: &Config) -> Result<ExitCode, StartError> {
     }
     options.remarks.iter().for_each(|remark| log::warn!("{remark}"));
     budget::warn_of_excess(config);
-    let node = Node::start_in_program(config.clone()).inspect_err(|_| process::clean_up_unstarted(options))?;
+    let node = Node::start_in_program(config).inspect_err(|_| process::clean_up_unstarted(options))?;
     process::claim_pidfile(config);
     say(&format!("{}\n", node.listening));
     node.tuning_hint.iter().for_each(|hint| log::warn!("{hint}"));

@@ -127,14 +127,15 @@ impl Node {
         Ok(node)
     }
 
-    /// As [`Node::start_from`], after `--import_redis_files`. Only for the program `pbcache`, which runs itself for that import.
+    /// As [`Node::start_from`], for the program `pbcache` alone, which executes itself for `--import_redis_files` and to fall back to epoll.
     ///
     /// # Errors
     /// As `start`.
     #[cfg(feature = "program")]
     #[doc(hidden)]
-    pub fn start_in_program(config: Config) -> Result<Self, StartError> {
-        assembly::first_import::start(config, types::built_in())
+    pub fn start_in_program(config: &Config) -> Result<Self, StartError> {
+        let started = assembly::first_import::start(config.clone(), types::built_in());
+        started.map_err(|error| start::process::fall_back_to_epoll(config, error))
     }
 
     /// Calls `ready` when this node has all that it is to own, votes in its ordered groups, and no member refuses it: at once where it is

@@ -1,7 +1,7 @@
 //! Checks the machine's limits before a core is started: each lack is one sentence with its remedy.
 //!
 //! Lives here: io_uring, locked memory, descriptors, CPUs, a container's limits. Not here: options, what runs later.
-//! Unsafe lives here: foreign calls that read and set limits, and the probe of locked memory.
+//! Unsafe lives here: foreign calls that read and set limits.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,9 +39,7 @@ pub(crate) fn choose_backend(config: &Config) -> Result<Backend, String> {
     if choice != IoChoice::Auto {
         return memlock.and_then(|()| choose_io(choice)).map(Backend::from);
     }
-    // A predecessor frees its locked memory only after this check.
-    let probe_budget = || if config.takeover().is_some() { Ok(()) } else { probe_locked_memory(cores) };
-    let reason = match (probe_ring().and_then(|()| probe_budget()), memlock) {
+    let reason = match (probe_ring(), memlock) {
         (Ok(()), Ok(())) => return Ok(Backend::Uring),
         (Err(error), _) if is_forbidden(&error) => forbidden(),
         (_, Err(sentence)) => sentence,
@@ -74,20 +72,6 @@ pub fn choose_io(choice: IoChoice) -> Result<IoBackend, String> {
 /// Makes a ring and throws it away, on a thread of its own because a ring belongs to its thread.
 fn probe_ring() -> io::Result<()> {
     std::thread::spawn(|| Uring::new()?.enter(0, None)).join().unwrap_or_else(|_| Err(io::Error::other("the probe failed")))
-}
-
-/// Locks as much memory as the cores' rings will, for a moment. The kernel counts it per user, so other nodes may have left too little.
-fn probe_locked_memory(cores: u16) -> io::Result<()> {
-    if may_lock_memory() {
-        return Ok(());
-    }
-    let mut memory = vec![0u8; (u64::from(cores) * MEMLOCK_BYTES_PER_CORE) as usize];
-    let ring = io_uring::IoUring::new(1)?;
-    let buffer = libc::iovec { iov_base: memory.as_mut_ptr().cast(), iov_len: memory.len() };
-    // SAFETY: the memory outlives the ring, and no request is submitted.
-    unsafe { ring.submitter().register_buffers(&[buffer]) }?;
-    // Closing the ring would give the amount back only later.
-    ring.submitter().unregister_buffers()
 }
 
 /// Whether seccomp, a sysctl, SELinux or a kernel without io_uring has refused a call.

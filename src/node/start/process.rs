@@ -195,6 +195,24 @@ pub fn start_again(seeds: &[String]) -> StartError {
     ))
 }
 
+/// Executes the program again with `--io epoll` if a core has failed under `--io auto`, and otherwise returns the error. No probe
+/// foresees that failure: the kernel counts locked memory per user, and its releases differ in the amount.
+#[cfg(feature = "program")]
+pub(in crate::node) fn fall_back_to_epoll(config: &Config, error: StartError) -> StartError {
+    let is_auto = config.options.io == crate::node::options::IoChoice::Auto && !config.wants_epoll;
+    // A new program would lose the waiting parent, the predecessor's sockets, or the items of the memory file.
+    let is_repeatable = !config.options.daemon && config.takeover().is_none() && config.memory_file().is_none();
+    // `StartError` is public and has only its sentence. glommio reports some failures, and panics at others.
+    if !(is_auto && is_repeatable && error.0.starts_with("a core ")) {
+        return error;
+    }
+    crate::logging::event!("the cores run on epoll, with all features and a little more CPU time: {}", error.0);
+    clean_up_unstarted(&config.options);
+    super::log_lines::flush();
+    _ = again().args(["--io", "epoll"]).exec();
+    error
+}
+
 /// The file of this program, also after an upgrade has removed it.
 pub(in crate::node) fn program() -> PathBuf {
     std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())

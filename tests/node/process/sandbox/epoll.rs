@@ -37,7 +37,8 @@ fn expect_fallback(reason: &str, restrict: impl FnOnce(Command) -> Command) {
     let mut node = restrict(site.command("--io auto"));
     let log = site.folder.join("log");
     let mut child = Process::spawn(node.stderr(std::fs::File::create(&log).unwrap()));
-    until(|| std::net::TcpStream::connect(("127.0.0.1", site.port)).is_ok() || child.try_wait().unwrap().is_some());
+    // A start that fails may have listened for a moment.
+    until(|| std::fs::read_to_string(&log).unwrap().contains("started release") || child.try_wait().unwrap().is_some());
     let server = NodeProcess::new(child, site.port);
     fill(&server, 20, 10);
     assert_eq!(found(&server, 20, 10).len(), 20);
@@ -68,18 +69,25 @@ fn each_refusal_of_io_uring_is_one_line_and_the_node_serves() {
     expect_fallback("locked memory is limited to 64 KiB", |command| limited(command, libc::RLIMIT_MEMLOCK, 64 << 10));
 }
 
-/// Symptom: a user's second node ended with "a core cannot start". Cause: the kernel counts locked memory per user.
+/// Symptom: a user's second node ended with "a core cannot start". Cause: the locked memory that was left sufficed only for the probe.
 #[test]
-#[ignore = "needs root"]
-fn a_node_starts_though_another_has_used_up_the_locked_memory_of_their_user() {
-    let start = || {
-        let port = free_port();
-        let words = ["--cores", "4", "--io", "auto", "--user", "61987"];
-        NodeProcess::spawn(limited(command(port, &words), libc::RLIMIT_MEMLOCK, 2560 << 10), port)
-    };
-    for server in [start(), start()] {
-        server.connect().ask("get k\r\n", "END\r\n");
+fn a_core_that_fails_after_the_probe_makes_the_node_fall_back() {
+    if uring::skip_if_refused() {
+        return;
     }
+    // Of all rings, only the probe and the event loops have 1,024 entries. The first argument lies at byte 16.
+    let filter = vec![
+        step(LOAD, 0, 0, 0),
+        step(EQUAL, 0, 3, libc::SYS_io_uring_setup as u32),
+        step(LOAD, 0, 0, 16),
+        step(EQUAL, 1, 0, 1024),
+        step(RETURN, 0, 0, libc::SECCOMP_RET_ERRNO | libc::ENOMEM as u32),
+        step(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    expect_fallback("a core ", |mut command| {
+        filtered(&mut command, filter);
+        command
+    });
 }
 
 #[test]
