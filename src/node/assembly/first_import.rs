@@ -114,6 +114,8 @@ fn run_tool(source: &Path, staging: &Path) -> Result<(), String> {
     let broken = |error: io::Error| format!("the import of {} cannot run: {error}; {REMEDY}", source.display());
     let mut command = Command::new(process::program());
     command.arg("import").arg(std::path::absolute(source).map_err(broken)?).args(["--node", &format!("./{SOCKET}")]);
+    // The node evicts only by the policy that Redis had, and a full cache may fit less well here.
+    command.arg("--allow_eviction");
     command.current_dir(staging).env_remove("PBCACHE_PASSWORD").stdin(Stdio::null()).stdout(io::stderr());
     let (mut tool, mut asked) = (command.spawn().map_err(broken)?, Instant::now());
     loop {

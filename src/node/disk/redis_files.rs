@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::folder;
 use super::state::{self, State};
+use crate::logging::event;
 use crate::node::options::redis::{APPEND_FILE, APPEND_FOLDER, DUMP_FILE};
 use crate::node::options::{Config, Durability};
 
@@ -44,9 +45,11 @@ pub fn check(config: &Config) -> Result<(), String> {
             "{path} {subject} data of Redis, which a node does not load by itself; start with --ignore_redis_files, then run `{command}`."
         ));
     }
-    log::warn!(
-        "{path} is Redis' and is not loaded by this start; if its data is still missing here, run `{command}`, or else move it away"
-    );
+    if config.redis.imports_files && !config.redis.ignores_files && !is_first {
+        event!("{path} is Redis' and stays unchanged; only a node's first start imports it");
+        return Ok(());
+    }
+    log::warn!("{path} is Redis' and is not loaded; if its data is still missing here, run `{command}`, or else move it away");
     Ok(())
 }
 

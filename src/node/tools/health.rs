@@ -60,7 +60,8 @@ fn check(mut words: Vec<String>) -> Result<String, String> {
     words.retain(|word| word != "--ready");
     let is_container = words == ["--container"];
     if is_container {
-        words = words_of_node().ok_or("no node runs in this container.")?;
+        // A node that has changed its user hides its program, but may have its options in variables.
+        words = words_of_node().unwrap_or_default();
     }
     words.insert(0, "pbcache".into());
     let config = match Config::parse_with_environment(words, preflight::cpus_count()) {

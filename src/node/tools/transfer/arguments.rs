@@ -24,6 +24,8 @@ pub(super) struct Import {
     pub follows: bool,
     /// `--skip`.
     pub may_skip: bool,
+    /// `--allow_eviction`.
+    pub may_evict: bool,
     pub databases: DatabaseMap,
 }
 
@@ -81,6 +83,7 @@ pub(in crate::node::tools) fn import_command() -> Command {
             "Write nothing. Show the data, the parts that cannot be carried, and the options that a node needs.",
         ))
         .arg(usage::switch("skip", "Leave out and count the data that cannot be carried, instead of stopping."))
+        .arg(usage::switch("allow_eviction", "Only warn if the node evicts keys, as a full cache may."))
         .arg(usage::switch("follow", "Stay in step with a live Redis or Valkey until the switch."))
         .arg(
             option("database", "N=M", "Store the source's database N in the node's database M.".into())
@@ -88,7 +91,7 @@ pub(in crate::node::tools) fn import_command() -> Command {
         )
         .args(NODE.options())
         .args(SOURCE.options())
-        .after_help("Exit code: 0 if all data has arrived or was left out by --skip, 1 if not, 2 for a wrong command line.")
+        .after_help("Exit code: 0 if all data has arrived or was left out by --skip or --allow_eviction, 1 if not, 2 for a wrong command line.")
 }
 
 pub(in crate::node::tools) fn export_command() -> Command {
@@ -122,12 +125,16 @@ impl Import {
         if follows && checks {
             return Err("--check writes nothing, so it cannot follow; leave out one of them".into());
         }
+        if follows && given.get_flag("allow_eviction") {
+            return Err("the switch of --follow needs all keys on the node; leave out --allow_eviction".into());
+        }
         let node = if checks { None } else { Some(node(given)?) };
         Ok(Self {
             sources,
             node,
             follows,
             may_skip: given.get_flag("skip"),
+            may_evict: given.get_flag("allow_eviction"),
             databases: DatabaseMap::of(all("database"), &words)?,
         })
     }

@@ -17,6 +17,8 @@ use crate::runtime::os::clock::unix_ms;
 #[derive(Clone)]
 pub(super) struct Members {
     pub facts: Facts,
+    /// `--allow_eviction`.
+    pub may_evict: bool,
 }
 
 impl Members {
@@ -29,7 +31,7 @@ impl Members {
         }
         let facts = reply.text().and_then(|text| serde_json::from_slice(text.strip_prefix(HEAD.as_bytes())?).ok());
         let unknown = || Stop::Refused(format!("{address} is not a node of pbcache 0.9 or later; check --node, or upgrade it"));
-        Ok(Self { facts: facts.ok_or_else(unknown)? })
+        Ok(Self { facts: facts.ok_or_else(unknown)?, may_evict: false })
     }
 
     /// As [`Self::ask`], but fails unless every member has answered. Call it before the first write.
@@ -46,19 +48,24 @@ impl Members {
 
     /// Fails if a member has evicted keys since the start. A member that does not answer passes.
     pub fn check_evictions(&self, now: &Self) -> Result<(), Stop> {
-        for (id, after) in &now.facts.members {
-            let before = self.facts.members.get(id).copied().flatten();
-            let count =
-                before.zip(*after).map_or(0, |(before, after)| after.evicted_count.saturating_sub(before.evicted_count));
-            if count > 0 {
-                return Err(Stop::Refused(format!(
-                    "{} has evicted {} during the import, so data is missing; raise its --memory_size, and import again",
-                    name(id),
-                    counted(count, "key")
-                )));
-            }
+        match self.evictions(now).filter(|_| !self.may_evict) {
+            Some(event) => Err(Stop::Refused(format!("{event}; raise its --memory_size, and import again"))),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Names the first member that has evicted keys since the start.
+    fn evictions(&self, now: &Self) -> Option<String> {
+        now.facts.members.iter().find_map(|(id, after)| {
+            let (before, after) = self.facts.members.get(id).copied().flatten().zip(*after)?;
+            let count = after.evicted_count.checked_sub(before.evicted_count).filter(|count| *count > 0)?;
+            Some(format!("{} has evicted {} during the import, so data is missing", name(id), counted(count, "key")))
+        })
+    }
+
+    /// The warning of an import that may evict, and has done so.
+    pub fn eviction_warning(&self, node: &mut Connection) -> Result<Option<String>, Stop> {
+        if self.may_evict { Ok(self.evictions(&Self::ask(node)?)) } else { Ok(None) }
     }
 
     /// Fails unless the ring has the same members as at the start, and each of them can tell that it has evicted nothing.

@@ -283,6 +283,7 @@ impl<'a> Writer<'a> {
         // A checksum of 0 is none.
         file.put(&[END, 0, 0, 0, 0, 0, 0, 0, 0])?;
         let import = Import {
+            may_evict: false,
             sources: Sources::Files(Vec::new()),
             node: None,
             follows: false,

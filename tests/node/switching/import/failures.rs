@@ -55,6 +55,9 @@ fn a_full_node_fails_the_import() {
     let folder = Folder::new();
     let path = file(&folder, "dump.rdb", &strings(600));
     Nodes::start(1, "--cores 1 --memory_size 16m").import(&path, "--skip").fails_with("the node has evicted");
+    Nodes::start(1, "--cores 1 --memory_size 16m")
+        .import(&path, "--allow_eviction")
+        .succeeds_with("warning: the node has evicted");
     Nodes::start(1, "--cores 1 --memory_size 16m -M").import(&path, "--skip").fails_with("OOM").fails_with("for key \"k00");
 
     // Only a member that the tool does not talk to is too small.

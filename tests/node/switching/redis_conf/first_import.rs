@@ -87,3 +87,14 @@ fn only_the_current_files_of_a_standalone_node_are_imported() {
     let server = site.start("--appendonly yes --import_redis_files --ignore_redis_files");
     assert_eq!(Redis::connect(&server.address().to_string()).ask("DBSIZE"), "0");
 }
+
+#[test]
+#[ignore = "slow"]
+fn data_that_does_not_fit_stops_a_store_but_not_a_cache() {
+    let (site, line) = (Site::new(), "--appendonly yes --maxmemory 16mb --import_redis_files");
+    let sets = Vec::from_iter((0..600).map(|number| format!("SET k{number} {}", "x".repeat(50_000))));
+    site.write("appendonly.aof", &log_of(&sets.join("; ")));
+    assert!(site.refusal(line).contains("appendonly.aof is not imported"));
+    let _server = site.start(&format!("{line} --maxmemory-policy allkeys-lru"));
+    assert!((100..600).contains(&site.connect().ask("DBSIZE").parse::<u32>().unwrap()));
+}

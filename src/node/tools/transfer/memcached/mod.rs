@@ -78,6 +78,7 @@ fn copy(import: &Import, servers: &[Endpoint], progress: &Progress) -> Result<Si
     sources.iter_mut().try_for_each(|source| source.client.await_returns())?;
     if let Sink::Node(node) = &mut sink {
         node.members.verify(&mut node.guard)?;
+        node.members.eviction_warning(&mut node.guard)?.inspect(|warning| node.counts.warn(warning));
         node.members.save(&mut node.guard, progress)?.inspect(|warning| node.counts.warn(warning));
     }
     Ok(sink)
@@ -275,7 +276,7 @@ impl Sink {
     fn open(import: &Import) -> Result<Self, String> {
         let Some(node) = &import.node else { return Ok(Self::Survey(Survey::new(import).into())) };
         let (client, mut guard) = (Client::log_in(node)?, Connection::log_in(node)?);
-        let members = Members::watch(&mut guard)?;
+        let members = Members { may_evict: import.may_evict, ..Members::watch(&mut guard)? };
         Ok(Self::Node(Node { client, guard, members, counts: Counts::new(import.may_skip), present_count: 0 }.into()))
     }
 

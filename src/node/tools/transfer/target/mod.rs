@@ -60,7 +60,7 @@ impl Target {
     pub fn connect(node: &Endpoint, import: &Import) -> Result<Self, Stop> {
         let mut connection = Connection::log_in(node).map_err(Stop::Target)?;
         Ok(Self {
-            members: Members::watch(&mut connection)?,
+            members: Members { may_evict: import.may_evict, ..Members::watch(&mut connection)? },
             pipeline: Pipeline::new(node, connection, Counts::new(import.may_skip)),
             hold: None,
             needs_empty: false,
@@ -114,6 +114,8 @@ impl Target {
         items::close(self)?;
         self.release_deadlines(progress)?;
         self.members.verify(self.pipeline.idle(self.pipeline.selected())?)?;
+        let evicted = self.members.eviction_warning(self.pipeline.idle(self.pipeline.selected())?)?;
+        evicted.inspect(|warning| self.pipeline.counts.warn(warning));
         self.save(progress)?.inspect(|warning| self.pipeline.counts.warn(warning));
         Ok(())
     }
