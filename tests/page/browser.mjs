@@ -44,6 +44,12 @@ export async function sees(name, selector, hasText) {
   check(name, true);
 }
 
+/** Checks a condition that may take some events to hold. `holds` runs in the page; the story goes on if it fails. */
+export async function soon(name, holds, argument) {
+  const held = await page.waitForFunction(holds, argument).catch(() => null);
+  check(name, held !== null, held ? "" : await page.innerText("main"));
+}
+
 /** Judges the screen narrow and dark, then wide and light, and leaves a picture of each. */
 export async function looks(name) {
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe);

@@ -3,7 +3,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { check, checkConsole, count, looks, page, sees, view } from "./browser.mjs";
+import { check, checkConsole, count, looks, page, sees, soon, view } from "./browser.mjs";
 import { connect, ids, kill, set, start, talk, urls } from "./nodes.mjs";
 
 const TOKEN = "0123456789abcdef-page";
@@ -113,4 +113,7 @@ export async function changing() {
   checkConsole(/status of (401|409)/);
   await kill(0);
   await sees("a node that is gone is told", "#verdict .bad", "is unreachable");
+  await view("overview");
+  await page.waitForSelector("#answer > .bad", { state: "attached" });
+  await soon("it is told once", () => document.querySelector("main").innerText.match(/This node is unreachable/g).length === 1);
 }

@@ -1,6 +1,6 @@
 // A listed ring of three without a token: every view, while one node dies and comes back.
 
-import { check, checkConsole, count, looks, page, sees, view } from "./browser.mjs";
+import { check, checkConsole, count, looks, page, sees, soon, view } from "./browser.mjs";
 import { connect, get, ids, kill, redis, set, start, talk, urls } from "./nodes.mjs";
 
 const LIST = ids.flatMap((id) => ["--ringnode", id]);
@@ -9,7 +9,8 @@ const OPTIONS = [...LIST, ..."--cores 2 --admin_keys --handoff_memory 1 --handof
 async function overview() {
   await sees("all is well", "#verdict .ok", "All is well: 3 nodes");
   await sees("the data is safe", "#answer", /All data has its 2 replicas.*All replicas100 %/);
-  await sees("the sums are the ring's, and links are no clients", "#sums", /Evictions\/s0.*Items600.*Clients0/);
+  await sees("the sums are the ring's, and links are no clients", "#sums", /Evictions\/s0.*Item[a-z ]+600.*Clients0/);
+  await soon("300 items are not called 600", () => /Item replicas600counted on 3 of 3 nodes/.test(document.querySelector("#sums").textContent));
   check("there is an arc for each node", (await count("#picture .arc")) === 3);
   await page.$eval("#nodes tbody th :last-child", (name) => getSelection().selectAllChildren(name));
   await page.waitForFunction((old) => document.querySelector("#about").textContent !== old, await page.textContent("#about"));
@@ -21,6 +22,34 @@ async function overview() {
     stops.push(await page.evaluate(() => document.activeElement.hash || document.activeElement.id));
   }
   check("the keyboard reaches views and controls", stops[0] === "#ring" && stops.includes("scope") && stops.includes("span"), stops);
+}
+
+async function loss() {
+  check("no loss stands under a green answer", !(await page.innerText("#answer")).includes("loses"));
+  await page.evaluate(() => document.querySelector("#answer summary")?.click());
+  for (let poll = 0; poll < 2; poll += 1) await page.waitForResponse("**/safety");
+  check("it unfolds, and stays so", /other replicas are lost.*a crash loses all items/s.test(await page.innerText("#answer")));
+  await page.evaluate(() => document.querySelector("#answer summary")?.click());
+}
+
+/** All commands go to the first node, and most of their keys lie on the others. */
+async function rates() {
+  let isLoaded = true;
+  const load = async () => {
+    while (isLoaded) await Promise.all([talk(30, get), page.waitForTimeout(100)]);
+  };
+  const loading = load();
+  await soon("the table and the plot have the same commands", () => {
+    const [cell, legend] = ["#nodes [data-title='Commands/s']", "#plots .key b"].map((selector) => document.querySelector(selector).textContent);
+    return cell === legend && /^[1-9]/.test(cell);
+  });
+  await soon("a node without clients shows the gets behind its hit ratio", () => {
+    const cell = (title) => document.querySelector(`#nodes tr:nth-child(2) [data-title='${title}']`)?.textContent;
+    return cell("Commands/s") === "0" && /^[1-9]/.test(cell("Gets/s")) && cell("Hit ratio") === "100.0 %";
+  });
+  check("the table says where each counts", (await page.innerText("#nodes-card")).includes("the node that the client calls"));
+  isLoaded = false;
+  await loading;
 }
 
 async function lookUp(key) {
@@ -127,8 +156,9 @@ async function ringPlots() {
   await page.selectOption("#scope", "Whole ring");
   await sees("the ring's plots say since when they run", "#since", /since \d\d:\d\d:\d\d/);
   await sees("they sum all nodes", "#plots figcaption", "Nodes in the sumsnodes 3");
-  await sees("they have the items of all nodes", "#plots figcaption", /^Itemsstored 6\d\d$/);
-  await sees("earlier commands make no peak", "#plots figure:first-child", /gets 0stores 01\d\d:/);
+  await sees("they have the items of all nodes", "#plots figcaption", /^Item[a-z ]+stored 6\d\d$/);
+  check("they call them replicas", (await count("#plots h3:text('Item replicas')")) === 1);
+  await sees("earlier commands make no peak", "#plots figure", /gets 0stores 01\d\d:/);
   await talk(300, get);
   await sees("new commands do", "#plots figure:first-child .axis", /^[\d,]{2,}$/);
 }
@@ -147,12 +177,33 @@ async function grid() {
   check("the squares are the partitions", squares.join() === dirty.join(), `${squares.length} of ${dirty.length}`);
 }
 
+/** Checks that only one line of the overview's prose names the third node, and that it has this text. */
+function toldOnce(name, text) {
+  const holds = ([id, part]) => {
+    const lines = [...document.querySelectorAll("#answer li, #verdict p, #remarks li")];
+    const told = lines.filter((line) => line.checkVisibility() && line.textContent.includes(id));
+    return told.length === 1 && told[0].textContent.includes(part);
+  };
+  return soon(name, holds, [ids[2], text]);
+}
+
+/** Without the answer, the verdicts and the other node's report must tell the outage. */
+async function outageWithoutAnswer() {
+  await page.route("**/safety", (route) => route.fulfill({ body: "" }));
+  await sees("without an answer, the verdict names the dead node", "#verdict .bad", `${ids[2]} has been unreachable`);
+  await sees("so does the other node", "#remarks li", `${ids[2]} has been unreachable`);
+  await page.unroute("**/safety");
+}
+
 async function outage() {
   await kill(2);
   await talk(4000, set);
-  await sees("the verdict names the dead node", "#verdict .bad", new RegExp(`${ids[2]} has been unreachable .*hints for it`));
+  await outageWithoutAnswer();
   await sees("the data is said to lack replicas", "#answer .notice.warn", /All data is reachable, but 6\d % has fewer than 2 replicas/);
   await sees("nothing will happen by itself", "#answer li", /will not remove it by itself.*Start it again/);
+  await toldOnce("the outage is told once", "is unreachable");
+  check("the loss is told once it can happen", (await page.innerText("#answer")).includes("only replica: a restart or a crash loses"));
+  await soon("the items say which nodes they count", () => /Item replicas[\d,]+counted on 2 of 3/.test(document.querySelector("#sums").textContent));
   check("one word names the state", !/away|no answer|copies/.test(await page.innerText("main")));
   await sees("its arc shows it", `#picture [data-node="${ids[2]}"][data-state=away]`);
   await sees("both others keep hints for it", "#picture .hint ~ .hint");
@@ -160,12 +211,16 @@ async function outage() {
   await sees("so do the ring's plots", "#plots figcaption", "Nodes in the sumsnodes 2");
   await looks("overview");
   await view("ring");
+  await sees("other views have the verdict", "#verdict .bad", new RegExp(`${ids[2]} has been unreachable .*hints for it`));
   await sees("a listed ring says why it has no buttons", "#changes", "--ringnode");
   check("it has none", (await count("[data-order]")) === 0);
   await grid();
   await looks("handoff");
   await start(2, OPTIONS);
   await sees("a handoff shows the time left", "#handoff td:last-child", /\d+ (s|min)$/);
+  await view("overview");
+  await toldOnce("the handoff is told once", "The others are sending");
+  await view("ring");
   await sees("the node is reachable again", "#verdict:not(:has(.bad))");
   await sees("its return is the last change", "#log tbody tr:first-child", `${ids[2]}became reachable again`);
   await sees("its death stays among the changes", "#log tbody tr:nth-child(2)", `${ids[2]}became unreachable`);
@@ -174,12 +229,13 @@ async function outage() {
 
 export async function watching() {
   await Promise.all([0, 1].map((index) => start(index, OPTIONS)));
-  await page.goto(urls[0]);
+  await page.goto(`${urls[0]}#ring`);
   await sees("a missing member is told before any request needs it", "#verdict:not(:has(.ok))", ids[2]);
+  await view("overview");
   await start(2, OPTIONS);
   await sees("it is told as up once it runs", "#nodes tr:nth-child(3) .ok");
   await talk(300, (key) => set(key) + get(key));
-  for (const step of [overview, keys, browse, clientsAndNode, history, day, ringPlots, outage]) await step();
+  for (const step of [overview, loss, rates, keys, browse, clientsAndNode, history, day, ringPlots, outage]) await step();
   await page.click(`#members a:text("${ids[1]}")`);
   await sees("a node's name leads to its page", "#who", ids[1]);
   checkConsole();

@@ -36,4 +36,7 @@ export function reachOf(member) {
   return reportOf(member.id) === null ? badge("bad", "unreachable") : badge("idle", member.state === "up" ? "up" : "unknown");
 }
 
+/** A sum over the ring counts an item once for each replica, so it falls when a node is missing, also if no item is lost. */
+export const itemsTitle = () => (state.ring.nodes.length > 1 && state.ring.redundancy > 1 ? "Item replicas" : "Items");
+
 export const backendOf = ({ io }) => ({ pump: "io_uring", streams: "io_uring streams" })[io] ?? io;

@@ -2,8 +2,9 @@
 
 import { $, bar, html, left, right, table, update } from "./dom.js";
 import { bytes, known, number, percent, rare, seconds } from "./format.js";
-import { nameOf, reachOf } from "./labels.js";
+import { itemsTitle, nameOf, reachOf } from "./labels.js";
 import { drawRing } from "./picture.js";
+import { repeatsAnswer } from "./safety.js";
 import { rate, reportOf, state } from "./state.js";
 
 /** The rates and contents of a node. Nodes of 0.1.0 report no evictions: NaN, in the sum too. */
@@ -17,7 +18,7 @@ function loadOf({ id }) {
 }
 
 function showSums(loads) {
-  const { nodes, redundancy } = state.ring;
+  const { nodes } = state.ring;
   const sum = (part) => (loads.length > 0 ? loads.reduce((total, load) => total + load[part], 0) : Number.NaN);
   const shown = (part, format = number) => known(sum(part), format);
   const tile = (title, figure, ...note) =>
@@ -30,7 +31,7 @@ function showSums(loads) {
     tile("Hit ratio", known(sum("hits") / sum("gets"), percent), `of ${shown("gets")} gets/s`),
     tile("Evictions/s", shown("evictions", rare), `${shown("evicted")} in all`),
     tile("Memory", shown("used", bytes), bar(sum("used") / sum("limit") || 0, "Memory in use"), `of ${shown("limit", bytes)}`),
-    tile("Items", shown("items"), nodes.length > 1 && redundancy > 1 ? "replicas included" : "one replica each"),
+    tile(itemsTitle(), shown("items"), nodes.length > 1 ? `counted on ${loads.length} of ${nodes.length} nodes` : "one replica each"),
     tile("Clients", shown("connections"), "open connections"),
   );
 }
@@ -39,6 +40,7 @@ const COLUMNS = [
   left("Node", nameOf),
   left("State", reachOf),
   right("Commands/s", ({ load }) => known(load?.requests, number)),
+  right("Gets/s", ({ load }) => known(load?.gets, number)),
   right("Hit ratio", ({ load }) => known(load?.hits / load?.gets, percent)),
   right("Evictions/s", ({ load }) => known(load?.evictions, rare)),
   right("Memory", ({ load }) => known(load?.used / load?.limit, percent)),
@@ -54,7 +56,8 @@ export function showOverview() {
   $("#nodes-card").hidden = nodes.length === 1;
   table($("#nodes"), COLUMNS, rows);
   update($("#ring-size"), `${nodes.length} in the ring, replication factor ${redundancy}`);
-  const troubled = state.reports.filter(({ id, report }) => id !== me && report && report.verdict.level !== "ok");
+  const isNews = ({ level, text }) => level !== "ok" && !repeatsAnswer(text);
+  const troubled = state.reports.filter(({ id, report }) => id !== me && report && isNews(report.verdict));
   const remark = ({ id, report }) => html("li", {}, html("b", {}, id), ` reports: ${report.verdict.text}`);
   update($("#remarks"), ...troubled.map(remark));
   drawRing($("#picture"));

@@ -7,18 +7,17 @@
 // A new module needs a row in ../page.rs.
 
 import { get } from "./api.js";
-import { $, all, notice, update } from "./dom.js";
-import { bytes, counted, seconds, sentence } from "./format.js";
+import { $, all, update } from "./dom.js";
+import { bytes, counted, seconds } from "./format.js";
 import { trackHandoff } from "./handoff.js";
 import { backendOf } from "./labels.js";
+import { showVerdicts } from "./safety.js";
 import { append, emptySeries, sumOf } from "./series.js";
 import { memberOf, state } from "./state.js";
 import { drawView, startViews } from "./views.js";
 
 const RETRY_MS = 2000;
-const SILENT = { level: "bad", text: "This node is unreachable, or too many pages watch it already. The figures below are old." };
-
-const showVerdicts = (verdicts) => update($("#verdict"), ...verdicts.map(({ level, text }) => notice(level, sentence(text))));
+const SILENT = { level: "bad silent", text: "This node is unreachable, or too many pages watch it already. The figures below are old." };
 
 /** The node judges by its links, which miss the death of a member that no request needs. A missing report shows it. */
 function withSilentMembers(verdicts) {

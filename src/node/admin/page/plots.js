@@ -3,6 +3,7 @@
 
 import { $, html, left, right, svg, table, update } from "./dom.js";
 import { bytes, clock, known, number, percent, rare, seconds } from "./format.js";
+import { itemsTitle } from "./labels.js";
 import { rate, state } from "./state.js";
 
 const WIDTH = 300;
@@ -29,7 +30,8 @@ const quantile = (share) => (now, before) => {
 const usedBytes = (now) => now.memory_used_bytes ?? now.segment_bytes + now.index_bytes;
 
 const PLOTS = [
-  { title: "Commands/s", format: number, series: { gets: perSecond("gets"), stores: perSecond("stores") } },
+  { title: "Commands/s", format: number, series: { "from clients": perSecond("requests") } },
+  { title: "Keys served/s", format: number, series: { gets: perSecond("gets"), stores: perSecond("stores") } },
   { title: "Hit ratio", format: percent, top: () => 1, series: { hits: (now, before) => (now.hits - before.hits) / (now.gets - before.gets) } },
   { title: "Evictions/s", format: rare, series: { evicted: perSecond("evictions") } },
   { title: "Latency in the node", format: seconds, needs: "latency", series: { p50: quantile(0.5), p99: quantile(0.99) } },
@@ -51,7 +53,8 @@ const shownSeries = () => (showsRing() ? state.sums : state);
 function plots() {
   const { figures, hour } = shownSeries();
   const last = figures.at(-1) ?? hour.at(-1);
-  return PLOTS.filter(({ needs }) => !needs || (last?.[needs] ?? null) !== null);
+  const titled = (plot) => (plot.title === "Items" && showsRing() ? { ...plot, title: itemsTitle() } : plot);
+  return PLOTS.filter(({ needs }) => !needs || (last?.[needs] ?? null) !== null).map(titled);
 }
 
 /** An axis of more than an hour may cross midnight. */

@@ -1,7 +1,9 @@
 // The answer to "is my data safe?": the keys by their replicas, what happens next, and the loss at a restart or crash.
+// Below it stand the node's verdicts. The overview leaves out those that repeat the answer.
 
 import { get, load } from "./api.js";
-import { $, html, svg, update, withCode } from "./dom.js";
+import { $, html, notice, svg, update, withCode } from "./dom.js";
+import { sentence } from "./format.js";
 import { state } from "./state.js";
 
 const LEVELS = { replicated: "ok", single: "idle", degraded: "warn", unknown: "warn", unavailable: "bad" };
@@ -11,6 +13,26 @@ const SHARES = [
   { name: "none", level: "bad", title: "None reachable" },
   { name: "unknown", level: "idle", title: "Unknown" },
 ];
+
+/** The steps of the answer on the screen, and the node's last verdicts. */
+let steps = [];
+let verdicts = [];
+
+// These match the sentences of ../../statistics/overview.rs and ../api/safety/steps.rs. A sentence that they miss is shown twice, not lost.
+const isOutage = (text, id) => ["is", "has been"].some((verb) => text.startsWith(`Node ${id} ${verb} unreachable`));
+const isBacklog = (text, id) => ["hints", "sent whole"].some((end) => text.endsWith(` ${end} to node ${id}.`));
+
+/** Whether a verdict of any node repeats a step of the answer. */
+export const repeatsAnswer = (verdict) =>
+  steps.some(({ node, text }) => {
+    if (text.startsWith(`${node} is unreachable.`)) return isOutage(verdict, node) || isBacklog(verdict, node);
+    return text.startsWith("The others are sending") && isBacklog(verdict, node);
+  });
+
+export function showVerdicts(latest) {
+  verdicts = latest;
+  update($("#verdict"), ...verdicts.map(({ level, text }) => notice(repeatsAnswer(text) ? `${level} repeated` : level, sentence(text))));
+}
 
 /** The shares come from a sample, so whole numbers suffice. Rounding never makes one nothing or everything. */
 function rounded(share) {
@@ -30,14 +52,28 @@ function drawShares(replicas) {
   return html("div", {}, html("dl", {}, ...SHARES.map(figure)), svg("svg", frame, ...SHARES.map(part)));
 }
 
-function show({ state: condition, summary, replicas, next, loss }, place) {
-  const isRing = state.ring.nodes.length > 1;
+/** The loss is this node's alone. While other replicas make up for it, it is folded away, unless a disk has failed. */
+function drawLines({ state: condition, summary, next, loss }) {
+  const list = (lines) => html("ul", {}, ...lines.map((line) => html("li", {}, ...withCode(line))));
+  const lines = next.map(({ text }) => text);
   const ownLoss = `Where this node has the only replica: ${loss.text[0].toLowerCase()}${loss.text.slice(1)}`;
-  const lines = [...next.map(({ text }) => text), ...(summary === loss.text ? [] : [ownLoss])];
-  const list = html("ul", {}, ...lines.map((line) => html("li", {}, ...withCode(line))));
-  const answer = html("div", {}, html("p", { class: `notice ${LEVELS[condition]}`, role: "status" }, summary), list);
-  update($("#safety-scope"), isRing ? "the whole ring" : "a standalone node");
-  update(place, answer, ...(isRing ? [drawShares(replicas)] : []));
+  if (summary === loss.text) return [list(lines)];
+  if (condition !== "replicated" || loss.text.includes("failed")) return [list([...lines, ownLoss])];
+  const open = $("#answer details")?.open ? { open: "" } : {};
+  return [list(lines), html("details", open, html("summary", {}, "If the other replicas are lost"), list([ownLoss]))];
 }
 
-export const loadSafety = () => load($("#answer"), get("safety"), show);
+function show(safety, place) {
+  const isRing = state.ring.nodes.length > 1;
+  const summary = html("p", { class: `notice ${LEVELS[safety.state]}`, role: "status" }, safety.summary);
+  update($("#safety-scope"), isRing ? "the whole ring" : "a standalone node");
+  update(place, html("div", {}, summary, ...drawLines(safety)), ...(isRing ? [drawShares(safety.replicas)] : []));
+  steps = safety.next;
+}
+
+export async function loadSafety() {
+  await load($("#answer"), get("safety"), show);
+  // An error has taken the place of the steps.
+  if (!$("#answer ul")) steps = [];
+  showVerdicts(verdicts);
+}

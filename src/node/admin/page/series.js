@@ -4,7 +4,7 @@
 const PERIODS_MS = { hour: 10000, day: 240000 };
 const SAMPLES_KEPT = 360;
 const FIGURES_KEPT = 300;
-const COUNTERS = ["gets", "hits", "stores", "evictions"];
+const COUNTERS = ["requests", "gets", "hits", "stores", "evictions"];
 const GAUGES = ["items", "connections", "memory_used_bytes", "memory_limit_bytes"];
 
 export const emptySeries = () => ({ figures: [], hour: [], day: [] });
