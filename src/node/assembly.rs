@@ -11,7 +11,7 @@ pub(super) mod first_import;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -456,7 +456,7 @@ fn start_members(
 ) -> Result<(), StartError> {
     if let Some((begin, applier)) = begin {
         let mut members = Members::new(begin, cores, published);
-        members.settings = Some(Box::new(applier));
+        members.settings = Some(Mutex::new(Box::new(applier)));
         return start_thread("pbcache-members", move || members.run(&requests));
     }
     let Some((view, client)) = published.view().zip(published.rpc_client().cloned()) else { return Ok(()) };

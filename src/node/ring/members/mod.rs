@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, never, select};
@@ -67,6 +67,7 @@ use crate::runtime::connection::peer::PeerSetup;
 use crate::runtime::os::clock::unix_ms;
 use crate::runtime::shared::requests::MembersRequest;
 use crate::runtime::shared::stats::PeerFigures;
+use crate::sync::lock;
 use crate::time::Monotonic;
 
 /// How often the cores are asked how far they are, while a change of this node is under way.
@@ -132,8 +133,8 @@ pub struct Members {
     pub(crate) cores: Cores,
     pub(super) client: RpcClient,
     pub(super) published: Arc<RingState>,
-    /// `None` for an actor that a program has started by itself.
-    pub(in crate::node) settings: Option<Box<dyn Target>>,
+    /// `None` for an actor that a program has started by itself. The mutex keeps this public type `Sync` and `UnwindSafe`.
+    pub(in crate::node) settings: Option<Mutex<Box<dyn Target>>>,
     view: Option<Arc<View>>,
     /// Nodes that are being asked, and whether they are to be asked again behind that.
     asking: BTreeMap<String, bool>,
@@ -384,15 +385,15 @@ impl Members {
         });
     }
 
-    fn apply_settings(&mut self) {
-        self.settings.iter_mut().for_each(|target| target.apply(&self.begin.table));
+    fn apply_settings(&self) {
+        self.settings.iter().for_each(|target| lock(target).apply(&self.begin.table));
     }
 
     /// This node's answer to `settings`.
     pub(super) fn report(&self) -> Report {
         let ring = self.begin.table.settings().all().filter(|(_, value)| !value.is_empty());
         let ring = ring.map(|(name, value)| (name.into(), value.into())).collect();
-        Report { ring, ..self.settings.as_ref().map(|target| target.report()).unwrap_or_default() }
+        Report { ring, ..self.settings.as_ref().map(|target| lock(target).report()).unwrap_or_default() }
     }
 
     /// Takes over what a table has that this one has not.
