@@ -128,7 +128,7 @@ fn gets(engine: &mut Engine, keys: &[[u8; 16]], manner: Manner, value_bytes: usi
     for _ in 0..3 {
         sum = 0;
         let start = cpu_ns();
-        for chunk in keys.chunks_exact(BATCH) {
+        for chunk in keys.as_chunks::<BATCH>().0 {
             let hashed: arrayvec::ArrayVec<Key<'_>, BATCH> = chunk.iter().map(|key| Key::new(key)).collect();
             if manner == Manner::Batch {
                 engine.prepare(hashed.iter());

@@ -78,8 +78,8 @@ impl Trace {
         let path = format!("{folder}/{name}.trace.xz");
         let output = Process::new("xz").args(["--decompress", "--stdout", &path]).output().expect("xz can be run");
         assert!(output.status.success() && !output.stdout.is_empty(), "{path} cannot be read");
-        let number = |bytes: &[u8]| u64::from(u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
-        Self { name, objects: output.stdout.chunks_exact(4).map(number).collect() }
+        let number = |bytes: &[u8; 4]| u64::from(u32::from_be_bytes(*bytes));
+        Self { name, objects: output.stdout.as_chunks().0.iter().map(number).collect() }
     }
 
     /// Distinct objects.

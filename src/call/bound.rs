@@ -51,7 +51,7 @@ impl<'s> Bound<'s> {
         };
         let end = wanted.next_multiple_of(STEP_BYTES);
         let more = end - *claimed_bytes;
-        CLAIMED_BYTES.fetch_update(Relaxed, Relaxed, |all| Some(all + more).filter(|all| *all <= self.bytes_max)).ok()?;
+        CLAIMED_BYTES.try_update(Relaxed, Relaxed, |all| Some(all + more).filter(|all| *all <= self.bytes_max)).ok()?;
         *claimed_bytes = end;
         Some(end)
     }

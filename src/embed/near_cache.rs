@@ -101,7 +101,7 @@ struct Shard<T> {
     objects: RwLock<Table<T>>,
 }
 
-type Table<T> = Cache<Box<[u8]>, Kept<T>, ByBytes>;
+type Table<T> = Cache<Box<[u8]>, Kept<T>, ByBytes, ahash::RandomState>;
 
 #[derive(Clone, Copy)]
 enum Count {
@@ -146,10 +146,9 @@ impl<T: Send + Sync + 'static> NearBuilder<T> {
     pub fn build(self) -> Near<T> {
         let Self { client, prefix, codec, memory_bytes } = self;
         let shard_bytes = memory_bytes / SHARDS_COUNT as u64;
-        let expected_count = (shard_bytes / USUAL_OBJECT_BYTES).clamp(16, 1 << 24) as usize;
         let shard = |_| Shard {
             counts: Default::default(),
-            objects: RwLock::new(Cache::with_weighter(expected_count, shard_bytes, ByBytes)),
+            objects: RwLock::new(Cache::with(shard_bytes, ByBytes, ahash::RandomState::new(), Default::default())),
         };
         let Nearby { clock, forgets } = client.nearby();
         let (clock, forgets) = (clock.twin(), forgets.get_or_init(Arc::default).clone());
@@ -275,7 +274,5 @@ const MEMORY_MB: u64 = 64;
 const SHARDS_COUNT: usize = 16;
 /// Memory of an entry besides its key and object: its table slot, the allocator's overhead, and the counts of the `Arc`.
 const ENTRY_BYTES: usize = 160;
-/// Tells the table how many evicted keys to remember.
-const USUAL_OBJECT_BYTES: u64 = 512;
 /// A change costs the writer a round trip to each reader, and each reader a miss.
 const HITS_PER_CHANGE_MIN: u64 = 10;

@@ -331,7 +331,7 @@ impl Layout {
             return Err(RingError::TooManyMembers { members_count: self.members.len() });
         }
         self.members.sort_by(|a, b| a.id.cmp(&b.id));
-        if let Some(pair) = self.members.windows(2).find(|pair| pair[0].id == pair[1].id) {
+        if let Some(pair) = self.members.array_windows().find(|[one, next]| one.id == next.id) {
             return Err(RingError::Twice { id: pair[0].id.clone() });
         }
         for member in &self.members {
@@ -347,7 +347,7 @@ impl Layout {
         }
         self.assignments.sort_by_key(|assignment| *assignment.partitions.start());
         self.assignments.iter().try_for_each(Assignment::check)?;
-        let overlap = self.assignments.windows(2).find(|pair| pair[0].partitions.end() >= pair[1].partitions.start());
+        let overlap = self.assignments.array_windows().find(|[one, next]| one.partitions.end() >= next.partitions.start());
         match overlap {
             Some(pair) => Err(RingError::Overlap { partition: *pair[1].partitions.start() }),
             None => Ok(self),
@@ -363,7 +363,7 @@ impl Assignment {
         }
         let mut ids: Vec<&NodeId> = self.nodes.iter().collect();
         ids.sort_unstable();
-        match ids.windows(2).find(|pair| pair[0] == pair[1]) {
+        match ids.array_windows().find(|[one, next]| one == next) {
             Some(pair) => Err(RingError::Twice { id: pair[0].clone() }),
             None => Ok(()),
         }

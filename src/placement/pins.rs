@@ -87,6 +87,7 @@ impl Holders {
 impl Exceptions {
     /// Of a ring that has its members already.
     pub fn of(ring: &Ring, pins: &[Pin], assignments: &[Assignment]) -> Self {
+        #[expect(clippy::single_range_in_vec_init)] // a pin takes a list of ranges
         let as_pin = |Assignment { partitions, nodes }: &Assignment| {
             let (first, end) = (ring.buckets_of(*partitions.start()).start, ring.buckets_of(*partitions.end()).end);
             (first < end).then(|| Pin::new(vec![first..=end - 1], Holders::Ordered(nodes.clone()), false))

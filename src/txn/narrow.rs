@@ -145,7 +145,7 @@ pub(super) async fn execute(
         let arguments = arguments.iter().map(Vec::as_slice).chain([&b"withscores"[..]]);
         let range = read(attempt, vec![(source.clone(), command(registry, "zrange", source, arguments))]).await?.concat();
         let Some(range) = bulks(&range) else { return Ok(Outcome::Answered(range)) };
-        let entries = range.chunks_exact(2).flat_map(|entry| [&entry[1][..], &entry[0]]).collect();
+        let entries = range.as_chunks().0.iter().flat_map(|[member, score]| [&score[..], member]).collect();
         operands.insert(source.clone(), partial_copy(registry, "zadd", source, entries));
         commands = command(registry, "zrangestore", target, [&*source.name, b"0", b"-1"]);
     } else if let Some(pivot) = narrow.pivot(&operands).filter(|_| operands.values().any(Input::is_long)) {

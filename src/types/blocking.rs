@@ -135,7 +135,7 @@ impl Blocking {
 
     /// Shows the command if it reads streams, and its syntax is right at this moment.
     pub fn with_request<T>(&self, now_ms: u64, with: impl FnOnce(Call, Request<'_>) -> T) -> Option<T> {
-        let (call, words) = Some(self.call()).filter(|_| self.shape == Shape::Read)?;
+        let (call, words) = (self.shape == Shape::Read).then(|| self.call())?;
         with_words(words, call.is_line, |words| Request::parse(words, now_ms).ok().map(|request| with(call, request)))
     }
 

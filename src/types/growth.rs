@@ -43,11 +43,11 @@ pub(super) fn added_bytes(command: &str, content: &Content<'_>, words: &[&[u8]])
 /// Compares each pair with the stored field, so a field that is named twice frees its old value only once.
 fn added_to_hash(content: &Content<'_>, pairs: &[&[u8]]) -> Option<usize> {
     let hash = hash_of(content)?;
-    let added = pairs.chunks_exact(2).map(|pair| {
-        let field = Packed::of(pair[0]);
+    let added = pairs.as_chunks().0.iter().map(|[field, value]| {
+        let field = Packed::of(field);
         match hash.find(&field) {
-            Some(element) => excess_bytes(pair[1], second(element)),
-            None => field.length() + Packed::of(pair[1]).length(),
+            Some(element) => excess_bytes(value, second(element)),
+            None => field.length() + Packed::of(value).length(),
         }
     });
     Some(added.sum())

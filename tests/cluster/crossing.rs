@@ -19,7 +19,7 @@ fn write_and_read(clients: &mut [Client], round: usize) {
         let request = if is_deleted { format!("delete {key}\r\n") } else { format!("set {key} 0 0 4\r\n{value}\r\n") };
         assert_eq!(clients[writer].line(&request), if is_deleted { "DELETED" } else { "STORED" });
         for client in &mut *clients {
-            assert_eq!(client.get(&key), Some(value.clone()).filter(|_| !is_deleted), "{key} in round {round}");
+            assert_eq!(client.get(&key), (!is_deleted).then(|| value.clone()), "{key} in round {round}");
         }
     }
 }

@@ -75,10 +75,9 @@ fn raise_descriptor_limit() {
     }
 }
 
-/// `target/tmp`, found from this program's path `target/PROFILE/deps/NAME`. Cargo does not tell a library `CARGO_TARGET_TMPDIR`.
+/// `target/tmp`. Cargo does not tell a library `CARGO_TARGET_TMPDIR`.
 pub(crate) fn scratch_folder() -> PathBuf {
-    let program = std::env::current_exe().expect("this program");
-    let folder = program.ancestors().nth(3).expect("a program below cargo's target folder").join("tmp");
+    let folder = crate::process::profile_folder().with_file_name("tmp");
     std::fs::create_dir_all(&folder).unwrap();
     folder
 }

@@ -4,6 +4,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -135,3 +136,10 @@ pub fn run_alone(test: &str, body: fn()) {
 
 /// The environment variable that marks the new process.
 const ALONE: &str = "PBCACHE_TEST_ALONE";
+
+/// `target/PROFILE`, found from this program's path `target/PROFILE/build/PACKAGE/HASH/out/NAME`.
+pub(crate) fn profile_folder() -> PathBuf {
+    let program = std::env::current_exe().expect("this program");
+    let build = program.ancestors().find(|folder| folder.ends_with("build"));
+    build.and_then(|build| build.parent()).expect("a program below cargo's target folder").into()
+}

@@ -79,7 +79,7 @@ impl Trace {
         }
         let mut trace = Self { operations: Vec::with_capacity(bytes.len() / 4), keys: Vec::new(), sizes: Vec::new() };
         let mut indices: HashMap<u32, u32> = HashMap::new();
-        for number in bytes.chunks_exact(4).map(|word| u32::from_be_bytes([word[0], word[1], word[2], word[3]])) {
+        for number in bytes.as_chunks().0.iter().copied().map(u32::from_be_bytes) {
             let index = *indices.entry(number).or_insert_with(|| {
                 trace.keys.push(format!("object:{number}").into_bytes().into());
                 trace.keys.len() as u32 - 1

@@ -79,7 +79,7 @@ impl Charge {
     pub(super) fn try_grow(&mut self, arena: &Arc<Arena>, more_bytes: usize, all_bytes_max: usize) -> Result<(), Shortage> {
         let all_bytes = &arena.charges[self.purpose as usize];
         let with_more = |all: usize| Some(all + more_bytes).filter(|all| *all <= all_bytes_max);
-        all_bytes.fetch_update(Relaxed, Relaxed, with_more).map_err(|_| Shortage::Requests)?;
+        all_bytes.try_update(Relaxed, Relaxed, with_more).map_err(|_| Shortage::Requests)?;
         if !arena.charge(more_bytes) {
             all_bytes.fetch_sub(more_bytes, Relaxed);
             return Err(Shortage::Memory(more_bytes));

@@ -303,7 +303,7 @@ impl Arena {
     fn count(&self, bytes: usize) -> bool {
         let limit = self.allowed_bytes();
         self.used_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| (used + bytes <= limit).then_some(used + bytes))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |used| (used + bytes <= limit).then_some(used + bytes))
             .is_ok()
     }
 
@@ -537,8 +537,7 @@ impl Arena {
 
     /// Tells that `bytes` of the wish were given back (or are no longer wanted).
     pub fn satisfy(&self, bytes: usize) {
-        let _ =
-            self.wanted_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |wanted| Some(wanted.saturating_sub(bytes)));
+        let _ = self.wanted_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |wanted| Some(wanted.saturating_sub(bytes)));
     }
 }
 

@@ -210,14 +210,14 @@ impl Pool {
     fn take_touched(&self) -> Option<u32> {
         let end = (self.touched_end.load(Ordering::Relaxed) / self.unit_bytes) as u32;
         let index =
-            self.fresh.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |next| (next < end).then_some(next + 1)).ok()?;
+            self.fresh.try_update(Ordering::Relaxed, Ordering::Relaxed, |next| (next < end).then_some(next + 1)).ok()?;
         self.count_resident(index);
         Some(index)
     }
 
     fn take_fresh(&self) -> Option<u32> {
         let count = self.count;
-        self.fresh.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |next| (next < count).then_some(next + 1)).ok()
+        self.fresh.try_update(Ordering::Relaxed, Ordering::Relaxed, |next| (next < count).then_some(next + 1)).ok()
     }
 }
 

@@ -70,7 +70,7 @@ impl Reservation {
         let reserved = &arena.reserved;
         let missing_bytes = bytes.saturating_sub(*uncharged_bytes + charge.bytes());
         let with_missing = |total: usize| (total + missing_bytes).min(UNCHARGED_BYTES_MAX);
-        let (Ok(before) | Err(before)) = reserved.uncharged_bytes.fetch_update(Relaxed, Relaxed, |all| Some(with_missing(all)));
+        let (Ok(before) | Err(before)) = reserved.uncharged_bytes.try_update(Relaxed, Relaxed, |all| Some(with_missing(all)));
         let taken_bytes = with_missing(before) - before;
         let more_bytes = (missing_bytes - taken_bytes).min(charged_bytes_max.saturating_sub(charge.bytes()));
         if more_bytes > 0

@@ -131,7 +131,7 @@ impl Pass {
             let is_lent = replica.typing.kind != Kind::STRING && replica.value.is_empty();
             let record = engine.log.record(slot.location());
             let is_cold = if copier.target == Target::Log { engine.is_on_flash(record) } else { record.stub().is_some() };
-            match Some(record).filter(|_| is_cold && !replica.tombstone) {
+            match (is_cold && !replica.tombstone).then_some(record) {
                 None if is_lent || matches!(replica.value, Value::Large(_)) => copier.push(replica.key.bytes),
                 _ if replica.version > self.version_max && !engine.is_buffered_collection(record) => {}
                 Some(_) if copier.target == Target::Snapshot => copier.cold.push(replica.key.bytes),

@@ -251,7 +251,7 @@ impl Regions {
 
     /// O(regions).
     pub fn live_bytes_by_file(&self) -> Vec<u64> {
-        self.firsts.windows(2).map(|file| (file[0]..file[1]).map(|region| self.live_bytes_of(region)).sum()).collect()
+        self.firsts.array_windows().map(|&[first, end]| (first..end).map(|region| self.live_bytes_of(region)).sum()).collect()
     }
 
     /// The bytes of values that may not be evicted, as of the cores' last ticks.

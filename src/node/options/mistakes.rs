@@ -108,7 +108,7 @@ pub(super) fn refusal(error: &clap::Error, words: &[String]) -> Refusal {
 
 /// The sentence for a word that is neither an option nor a value. Most often it is the second half of a value.
 fn stray(word: &str, words: &[String]) -> String {
-    let mut before = words.windows(2).filter(|two| two[1] == word).filter_map(|two| row_of(&two[0]));
+    let mut before = words.array_windows().filter(|[_, next]| *next == word).filter_map(|[option, _]| row_of(option));
     if let Some(switch) = before.find(|row| row.value().is_empty() && settings::boolean(word).is_some()) {
         return format!("'{word}' is not an option; did you mean --{}={word}?", switch.name);
     }

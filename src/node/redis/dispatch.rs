@@ -76,8 +76,7 @@ pub(in crate::node) fn answer(
             let (facts, keyspace) = (server::transfer::Facts::of(node), redis.keyspace.clone());
             on_worker(redis, question, request, move |_, _, answer| facts.answer(&keyspace, answer))
         }
-        Some(Query::BgSave) if server::transfer::save_asked(&question.words).is_some() => {
-            let name = server::transfer::save_asked(&question.words).unwrap_or_default();
+        Some(Query::BgSave) if let Some(name) = server::transfer::save_asked(&question.words) => {
             let (disk, keyspace) = (node.persistence.clone(), redis.keyspace.clone());
             on_worker(redis, question, request, move |_, _, answer| server::transfer::save(name, &disk, &keyspace, answer))
         }

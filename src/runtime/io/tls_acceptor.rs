@@ -125,7 +125,7 @@ impl Acceptor {
                 let now_ms = self.shared.clock.read_ns().1 / 1_000_000;
                 let is_due = |until_ms| (until_ms <= now_ms).then_some(now_ms + LOG_PAUSE_MS);
                 if let Some(address) = address
-                    && self.quiet_until_ms.fetch_update(Relaxed, Relaxed, is_due).is_ok()
+                    && self.quiet_until_ms.try_update(Relaxed, Relaxed, is_due).is_ok()
                 {
                     log::warn!("the TLS handshake with {address} has failed: {error}");
                 }

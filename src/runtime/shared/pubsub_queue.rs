@@ -113,7 +113,7 @@ impl ChannelQueue {
         let taken = bytes_of(&request);
         handle(request);
         // Saturating: the sender is public, so a request may have bypassed `send`.
-        _ = self.bytes.fetch_update(Release, Relaxed, |bytes| Some(bytes.saturating_sub(taken)));
+        _ = self.bytes.try_update(Release, Relaxed, |bytes| Some(bytes.saturating_sub(taken)));
     }
 }
 

@@ -151,7 +151,7 @@ fn bound(Totals { clients_count, links_count, cores_count }: Totals) -> u32 {
 }
 
 fn add_within(count: &AtomicU32, bound: u32) -> bool {
-    count.fetch_update(Relaxed, Relaxed, |count| (count < bound).then_some(count + 1)).is_ok()
+    count.try_update(Relaxed, Relaxed, |count| (count < bound).then_some(count + 1)).is_ok()
 }
 
 /// How long a core plans with one copy of the counts, in milliseconds. A move may be delayed by as much.

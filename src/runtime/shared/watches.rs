@@ -90,7 +90,7 @@ impl Watches {
 
     pub fn finish_ending(&self, core: ShardId) {
         // Saturating: the thread's queue is public, so a request may have bypassed `begin_ending`.
-        _ = self.part(core).ending_count.fetch_update(Release, Relaxed, |count| count.checked_sub(1));
+        _ = self.part(core).ending_count.try_update(Release, Relaxed, |count| count.checked_sub(1));
     }
 
     /// Whether such an end is pending. It would also end the keys that its connection begins to watch meanwhile.

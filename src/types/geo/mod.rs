@@ -64,12 +64,13 @@ fn geoadd(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let options = words[2..].iter().take_while(|word| ["nx", "xx", "ch"].iter().any(|name| is(word, name))).count();
     let (head, places) = words.split_at(2 + options);
-    if places.len() % 3 != 0 || ["nx", "xx"].iter().all(|name| head[2..].iter().any(|word| is(word, name))) {
+    let (places, rest) = places.as_chunks();
+    if !rest.is_empty() || ["nx", "xx"].iter().all(|name| head[2..].iter().any(|word| is(word, name))) {
         return Err(Fault::SYNTAX);
     }
-    let score = |place: &[&[u8]]| Ok(Point::parse(place[0], place[1])?.score().to_string());
-    let scores = places.chunks_exact(3).map(score).collect::<Result<Vec<_>, Fault>>()?;
-    let pairs = scores.iter().zip(places.chunks_exact(3)).flat_map(|(score, place)| [score.as_bytes(), place[2]]);
+    let score = |[longitude, latitude, _]: &[&[u8]; 3]| Ok(Point::parse(longitude, latitude)?.score().to_string());
+    let scores = places.iter().map(score).collect::<Result<Vec<_>, Fault>>()?;
+    let pairs = scores.iter().zip(places).flat_map(|(score, [_, _, member])| [score.as_bytes(), member]);
     zadd(work, &head.iter().copied().chain(pairs).collect::<Vec<_>>())
 }
 

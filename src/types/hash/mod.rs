@@ -138,8 +138,8 @@ fn write_all(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
     }
     let Ok(mut edit) = Edit::<Fields>::open_or_new(work.keys, words[1]) else { return write_all_expiring(work, words) };
     let mut added = 0;
-    for pair in words[2..].chunks_exact(2) {
-        added += i64::from(edit.form.write(&Packed::of(pair[0]), Some(&Packed::of(pair[1]))));
+    for [field, value] in words[2..].as_chunks().0 {
+        added += i64::from(edit.form.write(&Packed::of(field), Some(&Packed::of(value))));
     }
     edit.save(work.keys, words[1])?;
     work.event(b'h', "hset", words[1]);
@@ -150,8 +150,8 @@ fn write_all(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
 #[cold]
 fn write_all_expiring(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
     let (mut draft, mut added) = (Draft::new(words[1]), 0);
-    for pair in words[2..].chunks_exact(2) {
-        added += i64::from(draft.write(work, &Packed::of(pair[0]), &Packed::of(pair[1]), None)?);
+    for [field, value] in words[2..].as_chunks().0 {
+        added += i64::from(draft.write(work, &Packed::of(field), &Packed::of(value), None)?);
     }
     draft.save(work, &["hset"])?;
     Ok(added)

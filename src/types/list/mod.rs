@@ -193,7 +193,7 @@ fn linsert(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let edit = Edit::<Elements>::open(work.keys, words[1], |list| {
         let mut index = 0;
         list.each(0, &mut |element| {
-            found = Some(index).filter(|_| pivot.leads(element));
+            found = pivot.leads(element).then_some(index);
             index += 1;
             found.is_none()
         });

@@ -234,7 +234,7 @@ pub(crate) fn read(form: u8, input: &mut DumpReader<'_>, entry_bytes_max: usize)
         read_node(first, Run::new(&texts), &mut |entry| {
             input.is_too_long |=
                 entry.names.len() + entry.texts.len() > entry_bytes_max || stream.packed_bytes() > input.text_bytes_max;
-            stream.apply(&mut Scope::default(), Some(Change::Entry(entry)).filter(|_| !input.is_too_long)?)
+            stream.apply(&mut Scope::default(), (!input.is_too_long).then_some(Change::Entry(entry))?)
         })?;
     }
     let count = input.length().filter(|count| *count == stream.entries.count() as u64)?;
@@ -269,7 +269,7 @@ fn read_node(first: Id, mut texts: Run<'_, Members>, found: &mut dyn FnMut(Entry
             Entry { id, pairs_count: pairs_count as usize, names, texts: take(&mut texts, pairs_count.checked_mul(width)?)? };
         number(&mut texts)?;
         if flags & DELETED == 0 {
-            found(Some(entry).filter(|_| pairs_count > 0)?)?;
+            found((pairs_count > 0).then_some(entry)?)?;
         }
     }
     texts.bytes.is_empty().then_some(())

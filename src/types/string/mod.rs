@@ -413,8 +413,8 @@ fn mset(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         return Err(Fault::Arity);
     }
     work.keys.prepare(words[1..].iter().map(|word| word.len()).sum())?;
-    for pair in words[1..].chunks_exact(2) {
-        store(work, pair[0], pair[1], None, false)?;
+    for [key, value] in words[1..].as_chunks().0 {
+        store(work, key, value, None, false)?;
     }
     work.answer.ok();
     Ok(Done::Answered)
@@ -424,20 +424,20 @@ fn msetnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     if words.len().is_multiple_of(2) {
         return Err(Fault::Arity);
     }
-    let pairs = words[1..].chunks_exact(2);
-    if pairs.clone().any(|pair| work.keys.glance(pair[0]).is_some()) {
+    let pairs = words[1..].as_chunks().0;
+    if pairs.iter().any(|[key, _]| work.keys.glance(key).is_some()) {
         work.answer.flag(false);
         return Ok(Done::Answered);
     }
     work.keys.prepare(words[1..].iter().map(|word| word.len()).sum())?;
-    for (done, pair) in pairs.clone().enumerate() {
-        if let Err(fault) = write(work.keys, pair[0], pair[1], Kept::default()) {
+    for (done, [key, value]) in pairs.iter().enumerate() {
+        if let Err(fault) = write(work.keys, key, value, Kept::default()) {
             // None of them was there before.
-            pairs.take(done).for_each(|pair| _ = work.keys.remove(pair[0]));
+            pairs[..done].iter().for_each(|[key, _]| _ = work.keys.remove(key));
             return Err(fault);
         }
     }
-    pairs.for_each(|pair| work.event(b'$', "set", pair[0]));
+    pairs.iter().for_each(|[key, _]| work.event(b'$', "set", key));
     work.answer.flag(true);
     Ok(Done::Answered)
 }
@@ -450,9 +450,9 @@ fn msetex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         return Err(Fault::SYNTAX);
     }
     let asked = set.ending.deadline(words, work.now, "msetex")?;
-    let pairs = words[places.clone()].chunks_exact(2);
+    let pairs = words[places.clone()].as_chunks().0;
     let is_conditional = set.if_absent || set.if_present;
-    if is_conditional && pairs.clone().any(|pair| work.keys.glance(pair[0]).is_some() == set.if_absent) {
+    if is_conditional && pairs.iter().any(|[key, _]| work.keys.glance(key).is_some() == set.if_absent) {
         work.answer.flag(false);
         return Ok(Done::Answered);
     }
@@ -461,18 +461,18 @@ fn msetex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         Ending::Keep => keys.glance(key).and_then(|old| registry.key_deadline(&old)),
         _ => asked,
     };
-    for pair in pairs.clone() {
-        let deadline = deadline_of(work.keys, pair[0]);
-        work.keys.check_string(pair[0], pair[1], deadline)?;
+    for &[key, value] in pairs {
+        let deadline = deadline_of(work.keys, key);
+        work.keys.check_string(key, value, deadline)?;
     }
     work.keys.prepare(words[places].iter().map(|word| word.len()).sum())?;
-    for pair in pairs {
+    for &[key, value] in pairs {
         // Redis emits this event first, unlike in `SET`.
         if asked.is_some() {
-            work.event(b'g', "expire", pair[0]);
+            work.event(b'g', "expire", key);
         }
-        let deadline = deadline_of(work.keys, pair[0]);
-        store(work, pair[0], pair[1], deadline, false)?;
+        let deadline = deadline_of(work.keys, key);
+        store(work, key, value, deadline, false)?;
     }
     work.answer.flag(true);
     Ok(Done::Answered)

@@ -261,11 +261,12 @@ fn add(work: &mut Work<'_>, words: &[&[u8]], adding: Adding) -> Result<Done, Fau
     let (adding, first) = adding.parse(words);
     let pairs = &words[first..];
     adding.check(pairs)?;
-    let parse = |pair: &[&[u8]]| parse_double(pair[0]).ok_or(Fault::NO_FLOAT);
+    let pairs = pairs.as_chunks().0;
+    let parse = |[score, _]: &[&[u8]; 2]| parse_double(score).ok_or(Fault::NO_FLOAT);
     // A single pair needs no allocation.
     let scores: &[f64] =
-        if pairs.len() == 2 { &[parse(pairs)?] } else { &pairs.chunks_exact(2).map(parse).collect::<Result<Vec<_>, _>>()? };
-    let members = || pairs.chunks_exact(2).map(|pair| pair[1]).zip(scores.iter().copied());
+        if let [pair] = pairs { &[parse(pair)?] } else { &pairs.iter().map(parse).collect::<Result<Vec<_>, _>>()? };
+    let members = || pairs.iter().map(|[_, member]| *member).zip(scores.iter().copied());
 
     // Finds the first member that the command changes: `last` is its new score, the reply of INCR, and `known` is the member as it is.
     let (mut is_there, mut last, mut known) = (false, Ok(None), None);
@@ -284,7 +285,7 @@ fn add(work: &mut Work<'_>, words: &[&[u8]], adding: Adding) -> Result<Done, Fau
     if edit.is_some() || (!is_there && !adding.only_known) {
         let mut edit = edit.unwrap_or_else(Edit::new);
         for (member, score) in members() {
-            let known = if pairs.len() == 2 { known } else { edit.form.view().member(member) };
+            let known = if pairs.len() == 1 { known } else { edit.form.view().member(member) };
             let old = known.map(|known| known.score);
             last = adding.score(old, score)?;
             if let Some(new) = last.filter(|&new| old != Some(new)) {

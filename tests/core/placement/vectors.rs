@@ -44,6 +44,7 @@ fn layouts() -> Vec<(&'static str, Layout)> {
 }
 
 /// Every kind of holders, with and without `only`, over one another and over an assignment.
+#[expect(clippy::single_range_in_vec_init)] // a pin takes a list of ranges
 fn pinned_layouts() -> Vec<(&'static str, Layout, Vec<Pin>)> {
     let ids = |numbers: &[u8]| numbers.iter().map(|number| NodeId::new(&format!("p{number}")).unwrap()).collect::<Vec<_>>();
     let members: Vec<_> = (0..8).map(|i| member(&format!("p{i}"), [1, 2, 5, 0][i % 4], ["eu", "us", "asia"][i % 3])).collect();

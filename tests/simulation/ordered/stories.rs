@@ -318,12 +318,7 @@ fn the_search_agrees_with_one_that_tries_all_orders() {
             let swap = Op::Swap { from: other, to: Some(Item::lasting(value)), is_done: is_true };
             let op =
                 random.pick(&[Op::Get(other), Op::Set(Item::lasting(value)), Op::Delete(is_true), Op::Increment(value), swap]);
-            Call {
-                connection: Some(random.below(4)),
-                begin,
-                end: Some(begin + random.below(5)).filter(|_| !random.one_in(3)),
-                op,
-            }
+            Call { connection: Some(random.below(4)), begin, end: (!random.one_in(3)).then(|| begin + random.below(5)), op }
         };
         let calls: Vec<Call> = (0..6).map(call).collect();
         let is_linearizable = linearizable::check(&calls) == Verdict::Linearizable;

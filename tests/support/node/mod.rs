@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use self::client::Client;
 use crate::ports::free_port;
-use crate::process::Process;
+use crate::process::{Process, profile_folder};
 use crate::uring;
 use crate::wait::{TIMEOUT, until};
 
@@ -31,13 +31,10 @@ pub struct Node {
     log_reader: Option<JoinHandle<()>>,
 }
 
-/// The path of this build's `pbcache`, found from the test's own path `target/PROFILE/deps/NAME`.
+/// The path of this build's `pbcache`.
 pub fn program() -> &'static str {
-    static PATH: LazyLock<String> = LazyLock::new(|| {
-        let test = std::env::current_exe().expect("this program");
-        let profile = test.ancestors().nth(2).expect("a program below cargo's target folder");
-        profile.join("pbcache").to_str().expect("a path in UTF-8").into()
-    });
+    static PATH: LazyLock<String> =
+        LazyLock::new(|| profile_folder().join("pbcache").to_str().expect("a path in UTF-8").into());
     &PATH
 }
 

@@ -124,7 +124,7 @@ async fn partitions(State(app): State<Arc<App>>, RawQuery(query): RawQuery) -> R
     let Some(Ok(target)) = parameter(query.as_deref(), "target") else {
         return problem(StatusCode::BAD_REQUEST, "target=NODE is needed");
     };
-    let target = String::from_utf8_lossy(&target).into_owned();
+    let target = String::from_utf8_lossy_owned(target);
     let peer = app.facts.view().and_then(|view| view.peer_with_id(&target));
     let Some(peer) = peer else { return problem(StatusCode::NOT_FOUND, "this ring has no such node") };
     let asking = app.clone();

@@ -203,7 +203,8 @@ impl Core {
             let is_idle = |core: usize, engine: &Engine| epochs.may_skip(core, syncs) && !engine.has_unlogged_changes();
             let joining = context.mesh.access.holding(candidates, is_idle, |idle| {
                 sequencer.submit_task(idle, |joining| {
-                    let epoch = Some(epochs.advance(joining)).filter(|_| goes_on);
+                    let next = epochs.advance(joining);
+                    let epoch = goes_on.then_some(next);
                     move |core: &mut Core| core.end_epoch(epoch, syncs)
                 })
             });

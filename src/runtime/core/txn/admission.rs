@@ -110,7 +110,7 @@ impl Job {
     /// The watched keys of the client. `None` if a `WATCH` was refused, began before the node had joined, or may be ending.
     fn read_watch(&self, context: &Context) -> Option<Vec<(KeyName, u64)>> {
         let (watches, ControlRequest { core, ticket, .. }) = (&context.mesh.shared.services.watches, &self.request);
-        let reader = Some((*core, ticket.connection, ticket.generation)).filter(|_| !watches.has_ending(*core))?;
+        let reader = (!watches.has_ending(*core)).then_some((*core, ticket.connection, ticket.generation))?;
         let watch = watches.take(reader);
         let is_plain =
             !watch.is_refused && watch.keys.len() <= KEYS_MAX && watch.keys.values().all(|seen| seen.writes_count.is_none());
@@ -160,7 +160,7 @@ impl Job {
             self.locked_hashes = hashes;
         }
         self.is_optimistic =
-            self.watched.is_empty() && self.keys.windows(2).all(|pair| pair[0].routing_hash() == pair[1].routing_hash());
+            self.watched.is_empty() && self.keys.array_windows().all(|[one, next]| one.routing_hash() == next.routing_hash());
         self.is_cross_node = is_cross_node;
         (!(is_cross_node && self.cross_node.is_disabled)).then_some(())
     }

@@ -48,50 +48,54 @@ pub(super) struct S3 {
 }
 
 pub(super) fn open(address: &Address, rule: &Rule, access: &Access, item_bytes_max: usize) -> Result<Http<S3>, String> {
-    let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let (back, query) = address.after.split_once('?').unwrap_or((&address.after, ""));
-    let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    let mut query: HashMap<_, _> = pairs.map(|(name, value)| (name, decoded(value))).collect();
-    let mut setting =
-        |name, variables: &[&str]| query.remove(name).or_else(|| variables.iter().find_map(|name| variable(name)));
-    let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-    let endpoint = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
-    let style = setting("style", &[]);
-    let [is_anonymous, sends_checksum, is_conditional] =
-        ["anonymous", "checksum", "conditional"].map(|name| yes_or_no(name, setting(name, &[])));
-    if !query.is_empty() || address.before.contains('?') {
-        return Err(
-            "has an unknown setting in its URL; expected region=, endpoint=, style=, checksum=, conditional= or anonymous="
-                .into(),
-        );
-    }
-    let bucket = bucket(&address.host, region, endpoint, style.as_deref())?;
-    let keys = match (is_anonymous?, access.credentials_file.as_deref()) {
-        (Some(true), _) => None,
-        (_, Some(path)) => Some(Keys::of_file(path, None).map_err(|why| credentials::unusable(path, &why))?),
-        (_, None) => Some(
-            Keys::of_environment()
-                .ok_or("has no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --upstream_credentials")?,
-        ),
-    };
-    let agent = connections::agent(bucket.base_url().as_str(), None, rule, access)?;
-    let host = bucket.base_url().host_str().unwrap_or_default();
-    let is_amazon = host.ends_with(".amazonaws.com") || host.ends_with(".amazonaws.com.cn");
-    let service = S3 {
-        address: address.clone(),
-        prefix_bytes: rule.prefix.len(),
-        bucket,
-        // The name is resolved as a relative URL: without the dot, a key such as `//host/` would choose the server.
-        front: format!(".{}", decoded(&address.before)),
-        back: decoded(back),
-        keys: keys.map(Renewed::new),
-        credentials_file: access.credentials_file.clone(),
-        // Other services may refuse a header that they do not know. The signature covers the value's hash anyway.
-        sends_checksum: sends_checksum?.unwrap_or(is_amazon),
-        sends_empty_steps: rule.sends_empty_steps || is_amazon,
-        is_conditional: is_conditional?.unwrap_or(false),
-    };
+    let service = S3::new(address, rule, access)?;
+    let agent = connections::agent(service.bucket.base_url().as_str(), None, rule, access)?;
     Ok(Http::new(service, agent, rule, item_bytes_max))
+}
+
+impl S3 {
+    fn new(address: &Address, rule: &Rule, access: &Access) -> Result<Self, String> {
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let (back, query) = address.after.split_once('?').unwrap_or((&address.after, ""));
+        let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let mut query: HashMap<_, _> = pairs.map(|(name, value)| (name, decoded(value))).collect();
+        let mut setting =
+            |name, variables: &[&str]| query.remove(name).or_else(|| variables.iter().find_map(|name| variable(name)));
+        let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let endpoint = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+        let style = setting("style", &[]);
+        let [is_anonymous, sends_checksum, is_conditional] =
+            ["anonymous", "checksum", "conditional"].map(|name| yes_or_no(name, setting(name, &[])));
+        if !query.is_empty() || address.before.contains('?') {
+            return Err(
+                "has an unknown setting in its URL; expected region=, endpoint=, style=, checksum=, conditional= or anonymous="
+                    .into(),
+            );
+        }
+        let bucket = bucket(&address.host, region, endpoint, style.as_deref())?;
+        let keys = match (is_anonymous?, access.credentials_file.as_deref()) {
+            (Some(true), _) => None,
+            (_, Some(path)) => Some(Keys::of_file(path, None).map_err(|why| credentials::unusable(path, &why))?),
+            (_, None) => Some(Keys::of_environment().ok_or(
+                "has no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --upstream_credentials",
+            )?),
+        };
+        let host = bucket.base_url().host_str().unwrap_or_default();
+        let is_amazon = host.ends_with(".amazonaws.com") || host.ends_with(".amazonaws.com.cn");
+        Ok(Self {
+            address: address.clone(),
+            prefix_bytes: rule.prefix.len(),
+            bucket,
+            front: decoded(address.before.strip_prefix('/').unwrap_or(&address.before)),
+            back: decoded(back),
+            keys: keys.map(Renewed::new),
+            credentials_file: access.credentials_file.clone(),
+            // Other services may refuse a header that they do not know. The signature covers the value's hash anyway.
+            sends_checksum: sends_checksum?.unwrap_or(is_amazon),
+            sends_empty_steps: rule.sends_empty_steps || is_amazon,
+            is_conditional: is_conditional?.unwrap_or(false),
+        })
+    }
 }
 
 impl Service for S3 {
@@ -100,7 +104,7 @@ impl Service for S3 {
 
     fn may_write(&self, key: &[u8]) -> bool {
         let Some(name) = self.address.name_of(key, self.prefix_bytes) else { return false };
-        let name_bytes = self.front.len() - "./".len() + name.len() + self.back.len();
+        let name_bytes = self.front.len() + name.len() + self.back.len();
         str::from_utf8(name).is_ok()
             && name_bytes <= NAME_BYTES_MAX
             && (self.sends_empty_steps || !self.address.has_empty_step(name))
@@ -108,8 +112,11 @@ impl Service for S3 {
 
     fn request(&self, method: Method, change: &Change<'_>) -> Option<Builder> {
         let name = str::from_utf8(self.address.name_of(change.key, self.prefix_bytes)?).ok()?;
-        let url = self.bucket.object_url(&format!("{}{name}{}", self.front, self.back)).ok();
-        let url = url.filter(|url| url.as_str().starts_with(self.bucket.base_url().as_str()))?;
+        let url = self.bucket.object_url(&format!("{}{name}{}", self.front, self.back));
+        // A step `..` could leave the bucket.
+        if !url.as_str().starts_with(self.bucket.base_url().as_str()) {
+            return None;
+        }
         let (host, body_hash) = (url.host_str()?, sha256(change.value.unwrap_or_default()));
         let mut headers = BTreeMap::from([("host", url.port().map_or(host.into(), |port| format!("{host}:{port}")))]);
         if method == Method::PUT {
@@ -198,6 +205,7 @@ const NAME_BYTES_MAX: usize = 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upstream::OwnedChange;
 
     #[test]
     fn region_endpoint_and_style_name_the_host() {
@@ -210,5 +218,30 @@ mod tests {
         assert_eq!(url("shop", "r", Some("https://s3.test:9"), Some("host")).unwrap(), "https://shop.s3.test:9/");
         assert!(url("shop", "r", Some("http://127.0.0.1:9"), Some("host")).is_err());
         assert!(bucket("shop", None, None, None).is_err() && url("shop", "a/", None, None).is_err());
+    }
+
+    /// Buckets hold objects under these names, so no release of the library that builds the URL may change them.
+    #[test]
+    fn a_key_keeps_the_name_of_its_object() {
+        let path_of = |template: &str, key: &str| {
+            let address = Address::parse(&format!("s3://shop{template}")).unwrap();
+            let s3 = S3::new(&address, &Rule::new(b"k:"), &Access::default()).unwrap();
+            let change = OwnedChange { key: key.as_bytes().into(), ..OwnedChange::default() };
+            let url = s3.request(Method::GET, &change.as_change())?.uri_ref().unwrap().to_string();
+            Some(url.strip_prefix("http://127.0.0.1:9/shop/").unwrap().to_string())
+        };
+        let check = |template: &str, key: &str, path: Option<&str>| {
+            let template = format!("{template}?endpoint=http://127.0.0.1:9&anonymous=yes");
+            assert_eq!(path_of(&template, key).as_deref(), path, "{key} in {template}");
+        };
+        check("", "k:a", Some("k%3Aa"));
+        check("/x%20y/{rest}.json", "k:a/b", Some("x%20y/a/b.json"));
+        check("//{rest}", "k:a", Some("/a"));
+        check("/{rest}", "k:/a", Some("/a"));
+        check("/{rest}", "k://host/a/", Some("//host/a/"));
+        check("/{rest}", "k:%2e%2e/?#+\\é~", Some("%252e%252e/%3F%23%2B%5C%C3%A9~"));
+        check("/x/../y/{rest}", "k:a", Some("y/a"));
+        check("/{rest}", "k:../a", None);
+        check("/../{rest}", "k:a", None);
     }
 }

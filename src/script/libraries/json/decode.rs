@@ -196,7 +196,7 @@ fn unescape(text: &[u8], output: &mut Vec<u8>) -> Result<usize, &'static str> {
         output.push(*byte);
         return Ok(2);
     }
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let digits = escape.strip_prefix(b"\\u")?;
         digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
     });

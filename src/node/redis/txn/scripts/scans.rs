@@ -82,5 +82,5 @@ pub(super) fn amend(
 
 /// The value of an option. If the option is repeated, the last one counts.
 fn option<'a>(options: &[&'a [u8]], name: &[u8]) -> Option<&'a [u8]> {
-    options.chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(name)).map(|option| option[1])
+    options.as_chunks().0.iter().rfind(|[option, _]| option.eq_ignore_ascii_case(name)).map(|[_, value]| *value)
 }

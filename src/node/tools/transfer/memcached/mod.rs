@@ -120,7 +120,7 @@ impl Source {
     /// A server without meta commands has told the expiry in its list.
     fn item(&mut self, word: &Word, holder: Holder) -> Result<Option<Item>, String> {
         let left_s = holder.expiry_s.saturating_sub(now_s().saturating_add(self.skew_s).max(0) as u64);
-        let listed_s = Some(left_s).filter(|_| !self.client.has_meta && holder.expiry_s != 0);
+        let listed_s = (!self.client.has_meta && holder.expiry_s != 0).then_some(left_s);
         Ok(self.client.item(word)?.map(|item| Item { left_s: item.left_s.or(listed_s), ..item }))
     }
 }

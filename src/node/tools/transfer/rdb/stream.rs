@@ -179,7 +179,7 @@ fn entries<'a>(first: Id, block: &'a [u8], found: &mut dyn FnMut(Entry<'a>) -> b
     while !list.is_at_end() {
         let (flags, ms, sequence) = (number(&mut list)?, number(&mut list)?, number(&mut list)?);
         let id = Id::new(((first.0 >> 64) as u64).wrapping_add(ms), (first.0 as u64).wrapping_add(sequence));
-        let names = Some(names).filter(|_| flags & SAME_NAMES != 0);
+        let names = (flags & SAME_NAMES != 0).then_some(names);
         let pairs_count = if names.is_some() { names_count } else { number(&mut list)? };
         let entry = Entry { id, pairs_count, names, texts: list };
         skip(&mut list, pairs_count.checked_mul(if names.is_some() { 1 } else { 2 })?)?;
