@@ -53,6 +53,11 @@ impl Inset {
 }
 
 impl Buffer {
+    /// A buffer that holds these bytes, without a copy.
+    pub(crate) fn of(bytes: Vec<u8>) -> Self {
+        Self { bytes, bodies: Vec::new() }
+    }
+
     /// An empty buffer with room for `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { bytes: Vec::with_capacity(capacity), bodies: Vec::new() }
@@ -154,6 +159,16 @@ impl Buffer {
     pub(crate) fn deferred(&self) -> Option<&Body> {
         let [Inset { body, .. }] = &self.bodies[..] else { return None };
         (self.bytes.is_empty() && body.is_deferred()).then_some(body)
+    }
+
+    /// Puts bytes in front of its content. A deferred answer stays deferred, and alone.
+    pub(crate) fn put_in_front(&mut self, mut front: Vec<u8>) {
+        if let Some(body) = self.deferred() {
+            let front_bytes = front.len();
+            return body.wrap_deferred(|rest| Spliced::new(front, Gaps::from([(front_bytes, rest)])));
+        }
+        front.append(&mut self.flatten());
+        *self = Self::of(front);
     }
 
     /// Turns one long answer into a deferred one, so that it is counted and never copied whole.

@@ -50,10 +50,7 @@ impl<'s> Bound<'s> {
             return Some(self.bytes_max.saturating_add(self.start)).filter(|end| wanted <= *end);
         };
         let end = wanted.next_multiple_of(STEP_BYTES);
-        let more = end - *claimed_bytes;
-        CLAIMED_BYTES.try_update(Relaxed, Relaxed, |all| Some(all + more).filter(|all| *all <= self.bytes_max)).ok()?;
-        *claimed_bytes = end;
-        Some(end)
+        claim_up_to(end, claimed_bytes, self.bytes_max).then_some(end)
     }
 
     #[inline(always)]
@@ -62,6 +59,83 @@ impl<'s> Bound<'s> {
             CLAIMED_BYTES.fetch_sub(bytes, Relaxed);
         }
     }
+}
+
+/// The room for the replies that one job of a ring collects from the coordinators of its keys. Dropping it frees the room.
+#[derive(Default)]
+pub(crate) struct Room {
+    read_bytes: usize,
+    written_bytes: usize,
+    /// Its part of `CLAIMED_BYTES`.
+    claimed_bytes: usize,
+}
+
+/// The effect of the commands that a reply answers.
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Read,
+    /// At least one of them writes.
+    Write,
+}
+
+impl Room {
+    /// Takes room for more bytes, if there is any. As for one answer, reads share `bytes_max` with all threads, and writes do not.
+    pub fn take(&mut self, access: Access, bytes: usize, bytes_max: usize) -> bool {
+        let wanted = *self.bytes(access) + bytes;
+        let fits = match access {
+            Access::Read if wanted <= STEP_BYTES.max(self.claimed_bytes) => true,
+            Access::Read => claim_up_to(wanted.next_multiple_of(STEP_BYTES), &mut self.claimed_bytes, bytes_max),
+            Access::Write => wanted <= bytes_max.saturating_mul(WRITES_FACTOR),
+        };
+        if fits {
+            *self.bytes(access) = wanted;
+        }
+        fits
+    }
+
+    /// Frees the room of a reply that was dropped.
+    pub fn give_back(&mut self, access: Access, bytes: usize) {
+        *self.bytes(access) = self.bytes(access).saturating_sub(bytes);
+        let spare_bytes = self.claimed_bytes.saturating_sub(self.read_bytes.next_multiple_of(STEP_BYTES));
+        self.claimed_bytes -= spare_bytes;
+        CLAIMED_BYTES.fetch_sub(spare_bytes, Relaxed);
+    }
+
+    fn bytes(&mut self, access: Access) -> &mut usize {
+        match access {
+            Access::Read => &mut self.read_bytes,
+            Access::Write => &mut self.written_bytes,
+        }
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        // Most jobs claim nothing, and leave the account's cache line alone.
+        if self.claimed_bytes > 0 {
+            CLAIMED_BYTES.fetch_sub(self.claimed_bytes, Relaxed);
+        }
+    }
+}
+
+impl Access {
+    /// The error in place of an answer that has no room.
+    pub fn refusal(self) -> &'static str {
+        match self {
+            Self::Read => READ_REFUSAL,
+            Self::Write => WRITE_REFUSAL,
+        }
+    }
+}
+
+/// Raises a part of `CLAIMED_BYTES` to `end`, unless the sum would exceed `bytes_max`.
+fn claim_up_to(end: usize, claimed_bytes: &mut usize, bytes_max: usize) -> bool {
+    let more = end - *claimed_bytes;
+    let fits = CLAIMED_BYTES.try_update(Relaxed, Relaxed, |all| Some(all + more).filter(|all| *all <= bytes_max)).is_ok();
+    if fits {
+        *claimed_bytes = end;
+    }
+    fits
 }
 
 fn takes_away(spec: &Spec) -> bool {
@@ -77,7 +151,7 @@ pub(super) fn replace_cut(spec: &Spec, start: usize, answer: &mut Answer<'_>) ->
     if spec.flags & flag::WRITE == 0 {
         return Err(TOO_LONG);
     }
-    answer.error("ERR the command was executed, but its answer is longer than the memory allows; ask for less at a time");
+    answer.error(WRITE_REFUSAL);
     Ok(Done::Answered)
 }
 
@@ -87,4 +161,10 @@ static CLAIMED_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// An answer may have so many bytes without a claim, and claims in such steps.
 pub(super) const STEP_BYTES: usize = 1 << 20;
 /// The refusal of a command that has changed nothing.
-pub(super) const TOO_LONG: Fault = Fault::Line("OOM this answer is longer than the memory allows now; ask for less at a time");
+pub(super) const TOO_LONG: Fault = Fault::Line(READ_REFUSAL);
+const READ_REFUSAL: &str = "OOM this answer is longer than the memory allows now; ask for less at a time";
+const WRITE_REFUSAL: &str =
+    "ERR the command was executed, but its answer is longer than the memory allows; ask for less at a time";
+/// A job's writes may collect so many times the bound, which is twice the memory. Their replies may be the only copy of what they
+/// have deleted, so the room exceeds what a key can hold.
+const WRITES_FACTOR: usize = 4;

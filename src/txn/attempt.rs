@@ -157,6 +157,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Executes the whole job at the coordinator of `key`, which coordinates all keys that are still locked.
     pub(super) async fn write_all(&mut self, key: &KeyName, claim: Claim) -> Result<Reply, Failure> {
+        self.nodes.announce_whole();
         let reply = self.send(key, claim, self.job.batch.clone()).await?;
         self.held.clear();
         Ok(reply)
@@ -176,11 +177,11 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     }
 
     /// Builds the job's outcome from the replies to its commands.
-    pub(super) fn outcome(&mut self, answers: &[Vec<u8>]) -> Outcome {
+    pub(super) fn outcome(&mut self, answers: Vec<Vec<u8>>) -> Outcome {
         let Job { registry, batch, transaction, .. } = self.job;
         let mut specs = batch::calls(&batch.bytes).filter_map(|(call, _)| registry.spec(call.number));
         let mut bytes = transaction.map_or_else(Vec::new, |_| format!("*{}\r\n", answers.len()).into_bytes());
-        answers.iter().for_each(|answer| bytes.extend_from_slice(answer));
+        answers.into_iter().for_each(|answer| bytes.extend_from_slice(&answer));
         // A coordinator never blocks a client: it replies with a null.
         if replies::is_null(&bytes) && specs.any(|spec| spec.flags & flag::BLOCKING != 0) {
             return self.outcome_without_keys();

@@ -47,6 +47,11 @@ impl Request {
         }
     }
 
+    /// Whether it is a lock holder's request, whose reply has an answer for each command.
+    pub(crate) fn has_claim(&self) -> bool {
+        Claim::is_in(&Verb::Call(self.call))
+    }
+
     /// Whether it asks for the lock of its key.
     pub(crate) fn takes_lock(&self) -> bool {
         matches!(Claim::from_words(&self.words), Some((_, Claim::Hold { .. } | Claim::TryHold { .. })))

@@ -47,7 +47,7 @@ mod strategies;
 pub(crate) mod stream_reads;
 
 pub use self::lock_request::Request;
-pub(crate) use self::replies::split_array;
+pub(crate) use self::replies::{ReplyHead, split_array};
 pub use self::script::Session;
 pub(crate) use self::script::{as_whole, together_key};
 pub use self::strategies::without_holds;
@@ -65,6 +65,9 @@ pub trait Nodes {
     /// Reports that another client wrote a key between its locking and its write, because the key's coordinator changed. The job
     /// completes anyway.
     fn note_overtaken(&mut self) {}
+    /// Announces that the next request executes the whole job. If it succeeds, no lock is left and its answers are the client's, so
+    /// the caller may pass a long reply on in pieces, and drop the job.
+    fn announce_whole(&mut self) {}
 }
 
 /// A client's command or transaction.

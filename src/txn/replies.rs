@@ -38,6 +38,26 @@ impl Reply {
     }
 }
 
+/// The lines in front of a reply's answers.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ReplyHead {
+    /// The offset behind the version.
+    pub array_at: usize,
+    /// The offset of the first answer.
+    pub answers_at: usize,
+    pub answers_count: usize,
+}
+
+impl ReplyHead {
+    /// `None` if these lines have not all come, or the reply is an error.
+    pub(crate) fn read(start: &[u8]) -> Option<Self> {
+        let (_, array) = split_version(start);
+        let mut reader = Reader::new(array);
+        let Element::Array(answers_count) = reader.element()? else { return None };
+        Some(Self { array_at: start.len() - array.len(), answers_at: start.len() - reader.rest().len(), answers_count })
+    }
+}
+
 /// Splits a reply into its leading version and the rest.
 pub(super) fn split_version(bytes: &[u8]) -> (Option<u64>, &[u8]) {
     let mut reader = Reader::new(bytes);
@@ -92,5 +112,16 @@ mod tests {
         assert_eq!(Reply::read(&bytes), Ok(Reply { version: Some(17), answers: answers.map(<[u8]>::to_vec).into() }));
         assert!((0..bytes.len()).all(|end| Reply::read(&bytes[..end]) == Err(Trouble::Unknown.into())));
         assert!(Reply::read(b"*1\r\n%18446744073709551615\r\n").is_err());
+    }
+
+    #[test]
+    fn a_head_is_read_as_soon_as_it_is_whole() {
+        for (bytes, array_at, answers_at) in [(&b":17\r\n*12\r\n$9"[..], 5, 10), (b"*12\r\n:1\r\n", 0, 5)] {
+            for end in 0..=bytes.len() {
+                let head = (end >= answers_at).then_some(ReplyHead { array_at, answers_at, answers_count: 12 });
+                assert_eq!(ReplyHead::read(&bytes[..end]), head, "{end}");
+            }
+        }
+        assert_eq!(ReplyHead::read(b":17\r\n-ERR no\r\n"), None);
     }
 }

@@ -49,7 +49,7 @@ async fn send_whole(attempt: &mut Attempt<'_, impl Nodes>, plan: &Plan, claim: C
     match attempt.write_all(plan.named().next().ok_or(AGAIN)?, claim).await {
         // The commands of each key alone may fit into a frame.
         Err(Failure::Refused(line)) if replies::is_too_long(&line) => Err(AGAIN),
-        reply => Ok(attempt.outcome(&reply?.answers)),
+        reply => Ok(attempt.outcome(reply?.answers)),
     }
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn run_on_copies(
     let copies = std::iter::from_fn(|| several.next_write()).map(|write| (write.key.clone(), batch_of(&write, job.registry)));
     let commands = plan.parts.iter().filter(|(_, part)| part.writes()).map(|(key, part)| (key.clone(), part.commands.clone()));
     replies.extend(write_in_order(attempt, plan, copies.chain(commands).collect()).await?);
-    Ok(attempt.outcome(&answers_in_order(plan, local, replies)))
+    Ok(attempt.outcome(answers_in_order(plan, local, replies)))
 }
 
 pub(super) fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {

@@ -76,6 +76,108 @@ fn slow_readers_take_no_memory_hold_up_nobody_and_get_the_hash_as_it_was() {
     }
 }
 
+/// Sends a transaction, and reads up to its first answer.
+fn begin_transaction(client: &mut Client, commands: &[&[&str]]) {
+    assert_eq!(ask(client, &["MULTI"]), ["OK"]);
+    commands.iter().for_each(|words| assert_eq!(ask(client, words), ["QUEUED"]));
+    client.send(&request(&["EXEC"]));
+    assert_eq!(client.read_line(), format!("*{}", commands.len()));
+}
+
+fn expect_hash(client: &mut Client) {
+    assert_eq!(client.read_line(), format!("*{}", 2 * BIG_COUNT));
+    expect_rest(client);
+}
+
+fn peaks_mib(ring: &Ring) -> [usize; 2] {
+    [0, 1].map(|node| ring.node(node).peak_bytes() >> 20)
+}
+
+fn expect_peaks(ring: &Ring, before: [usize; 2], more_mib: usize) {
+    let peaks = peaks_mib(ring);
+    assert!((0..2).all(|node| peaks[node] < before[node] + more_mib), "{before:?}, then {peaks:?}");
+}
+
+const READ_BIG: &[&str] = &["HGETALL", "big"];
+
+/// Symptom: a transaction took several times its reply, beside `--memory_size`. Cause: the client's node collected the reply, and copied it
+/// twice. Cure: the reply of one coordinator goes on in pieces.
+#[test]
+fn the_reply_of_a_transaction_on_one_tag_takes_no_memory() {
+    let (ring, owner, other) = ring_with_hash();
+    let before = peaks_mib(&ring);
+    for node in [owner, other] {
+        let mut client = ring.connect(node);
+        begin_transaction(&mut client, &[READ_BIG]);
+        expect_hash(&mut client);
+        for watches in [false, true] {
+            watches.then(|| ask(&mut client, &["WATCH", "{big}count"]));
+            begin_transaction(&mut client, &[&["SET", "{big}count", "1"], READ_BIG, &["INCR", "{big}count"]]);
+            assert_eq!(client.read_line(), "+OK");
+            // The keys are free while the client reads.
+            assert_eq!(ask(&mut ring.connect(owner), &["INCR", "{big}count"]), ["3"]);
+            expect_hash(&mut client);
+            assert_eq!(client.read_line(), ":2");
+        }
+    }
+    let mut client = ring.connect(other);
+    begin_transaction(&mut client, &[READ_BIG, &["DEL", "big"]]);
+    expect_hash(&mut client);
+    assert_eq!(client.read_line(), ":1");
+    expect_peaks(&ring, before, 20);
+}
+
+#[test]
+fn the_long_reply_of_a_command_on_several_keys_of_one_tag_is_whole() {
+    let ring = Ring::start(2, &["--cores", "2", "--memory_size", "200"]);
+    assert_eq!(ring.connect(0).settled(30), "yes");
+    fill(&mut ring.connect(0), ["SADD", "{set}a"], (600, BIG_BYTES), false);
+    for node in 0..2 {
+        let mut client = ring.connect(node);
+        let mut members = ask(&mut client, &["SUNION", "{set}a", "{set}b"]);
+        members.sort();
+        assert!(members.into_iter().eq((0..600).map(|number| element(number, BIG_BYTES))));
+        assert_eq!(ask(&mut client, &["PING"]), ["PONG"]);
+    }
+}
+
+/// Symptom: a short transaction that read one hash again and again took memory without bound. Cause: a reply in pieces has no bound, and
+/// both nodes made one string of it. Cure: `bound::Room`.
+#[test]
+#[ignore = "slow"]
+fn the_replies_of_a_transaction_on_several_tags_have_a_bound() {
+    let (ring, owner, other) = ring_with_hash();
+    let before = peaks_mib(&ring);
+    let long_value = "v".repeat(100_000);
+    // The transaction thread drives a long request, and a core a short one.
+    for (node, value) in [(owner, "v"), (other, "v"), (other, &long_value[..])] {
+        let (mut client, write) = (ring.connect(node), &["SET", "small", value][..]);
+        begin_transaction(&mut client, &[&[READ_BIG; 40][..], &[write]].concat());
+        (0..40).for_each(|_| assert!(client.read_line().starts_with("-OOM this answer is longer")));
+        assert_eq!(client.read_line(), "+OK");
+        // The room is free again.
+        begin_transaction(&mut client, &[READ_BIG, READ_BIG, write]);
+        (0..2).for_each(|_| expect_hash(&mut client));
+        assert_eq!(client.read_line(), "+OK");
+    }
+    expect_peaks(&ring, before, 300);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_that_writes_a_key_has_more_room_for_its_replies() {
+    let ring = Ring::found(&["--cores", "2", "--memory_size", "128", "--collection_memory", "50"]);
+    let mut client = ring.connect(0);
+    fill(&mut client, ["HSET", "big"], (BIG_COUNT, BIG_BYTES), true);
+    let writes: [&[&str]; 2] = [&["PERSIST", "big"], &["INCR", "count"]];
+    begin_transaction(&mut client, &[&[READ_BIG; 3][..], &writes].concat());
+    (0..3).for_each(|_| expect_hash(&mut client));
+    assert_eq!([client.read_line(), client.read_line()], [":0", ":1"]);
+    begin_transaction(&mut client, &[&[READ_BIG; 40][..], &writes].concat());
+    (0..41).for_each(|_| assert!(client.read_line().starts_with("-ERR the command was executed, but its answer")));
+    assert_eq!(client.read_line(), ":2");
+}
+
 #[test]
 #[ignore = "slow"]
 fn an_owner_that_stops_finishes_its_answer_and_one_that_dies_ends_the_connection() {

@@ -84,6 +84,11 @@ impl Deferred {
         self.source = self.source.take().map(wrap);
     }
 
+    /// Its source, unless it was given up. The count ends.
+    pub(crate) fn into_source(self) -> Option<Box<dyn Source>> {
+        self.source
+    }
+
     fn give_up(&mut self) {
         self.source = None;
         self.charge();

@@ -224,13 +224,7 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
     let version = if is_kept { version_after(turn).unwrap_or(version) } else { version };
     let Some(op) = turn.op(id) else { return };
     let (hash, key_hash, known_until) = (op.hash, op.key_hash, op.known_until);
-    let reply = &mut op.write_state().reply;
-    // A deferred reply must be sent alone, and a holder needs the version only if it locks the key.
-    if matches!(claim, Claim::Hold { .. } | Claim::TryHold { .. }) || is_kept || reply.deferred().is_none() {
-        let answers = std::mem::take(reply).flatten();
-        reply.put(format!(":{version}\r\n").as_bytes());
-        reply.put(&answers);
-    }
+    op.write_state().reply.put_in_front(format!(":{version}\r\n").into_bytes());
     let life_ms = match claim {
         Claim::Hold { life_ms, .. } | Claim::TryHold { life_ms, .. } if !is_forgotten => u64::from(life_ms).min(LIFE_MS_MAX),
         Claim::Keep { .. } if !is_forgotten => KEPT_MS,

@@ -508,10 +508,10 @@ impl Connection {
     }
 
     /// As `control_answered`. Returns as much of the answer as the client wants, for its slot.
-    pub(super) fn end_control(&mut self, answer: Vec<u8>, close: bool) -> ReplyBytes<'static> {
+    pub(super) fn end_control(&mut self, answer: Buffer, close: bool) -> ReplyBytes<'static> {
         self.control_answered(close);
-        let bytes = if self.client().is_some_and(|client| client.is_control_quiet) { Vec::new() } else { answer };
-        ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() }))
+        let is_quiet = self.client().is_some_and(|client| client.is_control_quiet);
+        ReplyBytes::Carried(Box::new(if is_quiet { Buffer::default() } else { answer }))
     }
 
     /// Begins memcached's `watch`: the client's input is ignored from here on.

@@ -4,6 +4,7 @@
 //! the table of blocked clients (`shared::waiters`).
 
 use super::Core;
+use crate::buffer::Buffer;
 use crate::routing::Ticket;
 use crate::runtime::connection::redis::blocking::{self, KeyWait, Waiter};
 use crate::runtime::shared::broker::Served;
@@ -30,7 +31,7 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
     if bytes.starts_with(b"-") {
         core.context.commands.fail(number.into());
     }
-    let reply = core.connections[ticket.connection as usize].end_control(bytes, false);
+    let reply = core.connections[ticket.connection as usize].end_control(Buffer::of(bytes), false);
     core.hold_for_control(ticket.connection);
     core.place(ticket, reply);
     Ok(())

@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use crossbeam_channel::Sender;
 
 use super::Core;
+use super::askers::{Askers, Terms};
 use super::late_replies::Recipient;
-use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
 use crate::cluster::txn::mset_sender;
@@ -48,8 +48,6 @@ pub struct Resolve {
 pub struct Bridge {
     /// Connections to other nodes that are relaying a long reply.
     pub(in crate::runtime) relaying: Vec<u32>,
-    /// Long replies that are being collected for the control plane, which needs them in one piece.
-    collecting: Vec<(Deferred, Vec<u8>, Sender<Vec<u8>>)>,
     /// Connection of each link, with its generation.
     sockets: Vec<Option<(u32, u32)>>,
     /// Links whose address is known and that are to be connected.
@@ -64,11 +62,7 @@ pub struct Bridge {
     /// When a connection from an unknown address last caused the nodes' names to be resolved.
     learned_at: Monotonic,
     outputs: Outputs,
-    /// Requests of the control plane that wait for their reply.
-    waiters: Vec<(u64, Sender<Vec<u8>>)>,
-    waiter: u64,
-    /// One of them has ended since the core's own jobs last looked.
-    pub(super) has_replies: bool,
+    pub(super) askers: Askers,
     /// This core counts in `Services::field_expiry_refusals`.
     refuses_field_expiry: bool,
     /// The counts of contests in `Services` that include this core.
@@ -86,7 +80,6 @@ impl Bridge {
     pub fn new(resolver: Option<Sender<Resolve>>) -> Self {
         Self {
             relaying: Vec::new(),
-            collecting: Vec::new(),
             sockets: Vec::new(),
             dial: Vec::new(),
             hang_up: Vec::new(),
@@ -95,9 +88,7 @@ impl Bridge {
             resolver,
             learned_at: Monotonic::LONG_AGO,
             outputs: Outputs::default(),
-            waiters: Vec::new(),
-            waiter: 0,
-            has_replies: false,
+            askers: Askers::default(),
             refuses_field_expiry: false,
             contested: Contested::default(),
         }
@@ -105,26 +96,17 @@ impl Bridge {
 
     /// Registers a request of the control plane, and returns its origin. `sender` receives the reply.
     pub fn expect(&mut self, sender: Sender<Vec<u8>>) -> Origin {
-        self.waiter += 1;
-        self.waiters.push((self.waiter, sender));
-        Origin::Control(self.waiter)
+        self.askers.expect(sender, None)
+    }
+
+    /// As `expect`, for the request of a job.
+    pub(crate) fn expect_on(&mut self, sender: Sender<Vec<u8>>, terms: Option<Terms>) -> Origin {
+        self.askers.expect(sender, terms)
     }
 
     /// Unregisters a request of `expect` that will get no reply.
     pub fn forget(&mut self, origin: Origin) {
-        self.waiters.retain(|(number, _)| !matches!(origin, Origin::Control(forgotten) if forgotten == *number));
-    }
-
-    /// Sends the control plane the long replies that are complete. A reply that broke off is dropped.
-    fn collect(&mut self) {
-        self.collecting.retain_mut(|(deferred, bytes, sender)| {
-            let progress = deferred.write_available(bytes);
-            if progress == Progress::Done {
-                let _ = sender.send(std::mem::take(bytes));
-            }
-            self.has_replies |= progress != Progress::More;
-            progress == Progress::More
-        });
+        self.askers.forget(origin);
     }
 
     fn socket_of(&mut self, link: LinkId) -> &mut Option<(u32, u32)> {
@@ -196,7 +178,7 @@ impl Core {
             }
         }
         self.bridge.outputs = outputs;
-        self.bridge.collect();
+        self.bridge.askers.collect(&self.context);
     }
 
     /// Handles bytes received on a link. A forwarded request's reply goes from its frame straight into its client's slot.
@@ -252,7 +234,7 @@ impl Core {
     pub fn has_deadlines(&self) -> bool {
         self.has_unsent_replies()
             || self.has_unconfirmed()
-            || !self.bridge.collecting.is_empty()
+            || self.bridge.askers.is_collecting()
             || !self.jobs.is_empty()
             || self.context.shard.engine.has_load_deadlines()
             // A parked core has a turn only once a second.
@@ -381,17 +363,7 @@ impl Core {
                     self.to_flush.push(request.connection);
                 }
             }
-            Origin::Control(number) => {
-                if let Some(index) = self.bridge.waiters.iter().position(|(waiter, _)| *waiter == number) {
-                    let (_, sender) = self.bridge.waiters.swap_remove(index);
-                    self.bridge.has_replies = true;
-                    let (bytes, carried) = answer.into_parts();
-                    match carried.as_ref().and_then(|buffer| buffer.deferred()?.take_deferred()) {
-                        Some(deferred) => self.bridge.collecting.push((deferred, Vec::new(), sender)),
-                        None => _ = sender.send(carried.map_or_else(|| bytes.to_vec(), |buffer| buffer.flatten())),
-                    }
-                }
-            }
+            Origin::Control(number) => self.bridge.askers.deliver(number, answer, &self.context),
         }
     }
 

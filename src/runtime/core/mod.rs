@@ -26,6 +26,7 @@
 //! Lives here: the steps between the sockets and the shard. Not here: system calls (`os`, `io`), one client's requests
 //! (`connection`).
 
+pub(crate) mod askers;
 pub(crate) mod blocking;
 pub(crate) mod cluster;
 pub(super) mod cross_core;
@@ -483,9 +484,9 @@ impl Core {
             let Some(message) = may_take.then(|| self.inbox.try_recv().ok()).flatten() else { break };
             any = true;
             match message {
-                ToCore::Answer { ticket, bytes, close } => self.answer_control(ticket, bytes, close),
+                ToCore::Answer { ticket, bytes, close } => self.answer_control(ticket, Buffer::of(bytes), close),
                 ToCore::Reply { ticket, bytes } => {
-                    self.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
+                    self.place(ticket, ReplyBytes::Carried(Box::new(Buffer::of(bytes))));
                 }
                 ToCore::Part { ticket, bytes, taken } => {
                     if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
@@ -514,12 +515,12 @@ impl Core {
     }
 
     /// Answers a request that has stopped its connection.
-    fn answer_control(&mut self, ticket: Ticket, bytes: Vec<u8>, close: bool) {
+    fn answer_control(&mut self, ticket: Ticket, answer: Buffer, close: bool) {
         if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
             && connection.generation == ticket.generation
         {
             connection.time_control(&mut self.context);
-            let reply = connection.end_control(bytes, close);
+            let reply = connection.end_control(answer, close);
             self.hold_for_control(ticket.connection);
             self.place(ticket, reply);
         }

@@ -15,7 +15,7 @@ pub(in crate::runtime) fn place_answers(core: &mut Core, answers: &Answers) {
     for (ticket, bytes) in answers.iter() {
         let bytes = match bytes.len() <= limits::INLINE_VALUE_BYTES_MAX {
             true => ReplyBytes::Inline(bytes),
-            false => ReplyBytes::Carried(Box::new(Buffer { bytes: bytes.to_vec(), bodies: Vec::new() })),
+            false => ReplyBytes::Carried(Box::new(Buffer::of(bytes.to_vec()))),
         };
         core.place(ticket, bytes);
     }
@@ -36,7 +36,7 @@ pub(in crate::runtime) fn handle_notice(core: &mut Core, Client { ticket, .. }: 
         notice => {
             let Some(connection) = core.connection_of((core.id(), ticket.connection, ticket.generation)) else { return };
             if let Some(bytes) = answer_of(connection, notice) {
-                let reply = connection.end_control(bytes, false);
+                let reply = connection.end_control(Buffer::of(bytes), false);
                 core.place(ticket, reply);
             }
         }

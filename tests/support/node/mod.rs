@@ -172,6 +172,11 @@ impl Node {
         self.status_bytes("VmRSS:")
     }
 
+    /// The most that it has been.
+    pub fn peak_bytes(&self) -> usize {
+        self.status_bytes("VmHWM:")
+    }
+
     /// The part of it that is not code, which a node maps as it runs it.
     pub fn data_bytes(&self) -> usize {
         self.status_bytes("RssAnon:") + self.status_bytes("RssShmem:")

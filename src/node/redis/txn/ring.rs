@@ -27,6 +27,7 @@ use crate::key::{Key, KeyName};
 use crate::node::control::{Cores, patiently, upstream_writes};
 use crate::protocol::{Head, resp};
 use crate::runtime::core::Core;
+use crate::runtime::core::askers::{LongReplies, Terms};
 use crate::runtime::core::txn::CLIENT_GONE;
 pub use crate::runtime::shared::copies::{CrossNode, have_one_owner};
 use crate::runtime::shared::waiters::Client;
@@ -96,6 +97,8 @@ pub(super) struct Holder<'t, 'e> {
     /// The number of events that were queued before the job.
     events_count: usize,
     pop: Option<Pop>,
+    /// `None` for a script, which drops each reply before its next request.
+    long_replies: Option<LongReplies>,
 }
 
 /// A job that is a blocking pop.
@@ -106,7 +109,14 @@ struct Pop {
 
 impl<'t, 'e> Holder<'t, 'e> {
     pub fn new(transactions: &'t mut Transactions, edit: Option<Edit<'e>>) -> Self {
-        Self { events_count: transactions.events.len(), transactions, edit, began: Instant::now(), pop: None }
+        Self {
+            events_count: transactions.events.len(),
+            transactions,
+            edit,
+            began: Instant::now(),
+            pop: None,
+            long_replies: None,
+        }
     }
 
     /// Whether a write may be sent: a pop needs its client. Only its first attempt carries the time, because a coordinator whose clock
@@ -120,6 +130,7 @@ impl<'t, 'e> Holder<'t, 'e> {
     }
 
     fn execute(mut self, job: Job<'_>) -> Result<Outcome, Vec<u8>> {
+        self.long_replies = Some(LongReplies::default());
         complete(txn::execute(&mut self, job)).map_err(|failure| self.fail(failure))
     }
 
@@ -140,7 +151,11 @@ impl Nodes for Holder<'_, '_> {
         if !requests.iter_mut().filter(|request| request.call.writes).all(|write| self.admit(write)) {
             return vec![CLIENT_GONE.to_vec(); requests.len()];
         }
-        let send = |request: Request| submit(&self.transactions.cores, self.transactions.core_of(&request.key), request);
+        let long_replies = self.long_replies.clone().unwrap_or_default();
+        let send = |request: Request| {
+            let terms = long_replies.terms(&request);
+            submit_on(&self.transactions.cores, self.transactions.core_of(&request.key), request, terms)
+        };
         let (mut replies, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter().peekable());
         while requests.peek().is_some() {
             let asked: Vec<_> = requests.by_ref().take(UNDER_WAY_MAX).map(send).collect();
@@ -157,6 +172,7 @@ impl Nodes for Holder<'_, '_> {
 
     fn begin_attempt(&mut self) -> u64 {
         self.transactions.events.truncate(self.events_count);
+        self.long_replies.iter().for_each(LongReplies::clear);
         self.transactions.random.number()
     }
 
@@ -222,10 +238,15 @@ pub fn send(cores: &Cores, core: usize, name: &KeyName, call: Call, words: Vec<u
 }
 
 /// Sends a request through `core` to its key's coordinator.
-pub(super) fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }: Request) -> Receiver<Vec<u8>> {
+pub(super) fn submit(cores: &Cores, core: usize, request: Request) -> Receiver<Vec<u8>> {
+    submit_on(cores, core, request, None)
+}
+
+fn submit_on(cores: &Cores, core: usize, request: Request, terms: Option<Terms>) -> Receiver<Vec<u8>> {
+    let Request { key: name, call, value, words } = request;
     let (sender, receiver) = bounded(1);
     let order = move |core: &mut Core| {
-        let origin = core.bridge.expect(sender);
+        let origin = core.bridge.expect_on(sender, terms);
         let Some(key) = Key::named(&name.name, name.database) else { return core.bridge.forget(origin) };
         let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&value) };
         let taken =

@@ -18,6 +18,7 @@ use crate::call::{Protocol, monitor};
 use crate::key::{Key, KeyName};
 use crate::runtime::connection::redis::txn::needs_thread;
 use crate::runtime::context::Context;
+use crate::runtime::core::askers::Whole;
 use crate::runtime::shared::copies::{CrossNode, have_one_owner};
 use crate::runtime::shared::requests::{ControlRequest, OwnedControl, OwnedTogether};
 use crate::txn::{self, plan};
@@ -188,6 +189,12 @@ impl Job {
     pub fn protocol(&self) -> Option<Protocol> {
         let OwnedControl::Together(OwnedTogether::Exec { is_resp3, .. }) = self.request.control else { return None };
         Some(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 })
+    }
+
+    /// Its kind, if a long reply may go to its client in pieces. A blocking command keeps its reply, to undo it if the client has gone.
+    pub fn whole(&self) -> Option<Whole> {
+        let kind = if self.protocol().is_some() { Whole::Transaction } else { Whole::Command };
+        (matches!(self.form, Form::Commands | Form::Scripts(_)) && !self.may_wait()).then_some(kind)
     }
 
     pub fn may_wait(&self) -> bool {

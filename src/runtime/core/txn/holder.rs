@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
 use super::admission::{Form, Job};
-use crate::arena::deferred;
+use crate::arena::{Body, deferred};
 use crate::call::batch::{Batch, Runner};
 use crate::call::{Event, Protocol, Random, Registry};
 use crate::runtime::context::Context;
+use crate::runtime::core::askers::{LongReplies, Terms, Whole};
 use crate::runtime::shared::Shared;
 use crate::runtime::shared::copies::{self, Copies};
 use crate::time::Monotonic;
@@ -33,6 +34,8 @@ pub(super) struct Steps {
 /// The result of a job.
 pub(super) enum Ending {
     Done(Outcome),
+    /// One coordinator has executed the whole job, and its long reply is the client's.
+    InPieces(Arc<Body>),
     Failed(Failure),
     /// A read of streams has found nothing. Its client waits with this command, whose `$` are ids now.
     Reader {
@@ -52,6 +55,9 @@ struct Mailbox {
     replies: Option<Vec<Vec<u8>>>,
     /// The events of the commands that the current attempt has run on copies.
     events: Vec<Event>,
+    long_replies: LongReplies,
+    /// The current step's one request executes the whole job.
+    is_whole: bool,
 }
 
 /// The core as the lock holder of one job.
@@ -94,11 +100,25 @@ impl Steps {
 
     /// Runs the next step with the replies to the last one's requests. The error is the requests that it has made.
     pub fn resume(&mut self, replies: Vec<Vec<u8>>) -> Result<Ending, Vec<Request>> {
-        self.mailbox.borrow_mut().replies = Some(replies);
+        {
+            let mailbox = &mut *self.mailbox.borrow_mut();
+            if std::mem::take(&mut mailbox.is_whole)
+                && let Some(body) = mailbox.long_replies.take_whole()
+            {
+                return Ok(Ending::InPieces(body));
+            }
+            mailbox.replies = Some(replies);
+        }
         match self.future.as_mut().poll(&mut task::Context::from_waker(Waker::noop())) {
             Poll::Ready(ending) => Ok(ending),
             Poll::Pending => Err(std::mem::take(&mut self.mailbox.borrow_mut().requests)),
         }
+    }
+
+    /// The terms for a request of the current step. `whole` is `Job::whole`.
+    pub fn terms(&self, request: &Request, whole: Option<Whole>) -> Option<Terms> {
+        let mailbox = self.mailbox.borrow();
+        mailbox.long_replies.terms_of_whole(request, whole.filter(|_| mailbox.is_whole))
     }
 
     pub fn take_events(&self) -> Option<Vec<Event>> {
@@ -133,8 +153,14 @@ impl Nodes for Holder {
     }
 
     fn begin_attempt(&mut self) -> u64 {
-        self.mailbox.borrow_mut().events.clear();
+        let mailbox = &mut *self.mailbox.borrow_mut();
+        mailbox.events.clear();
+        mailbox.long_replies.clear();
         self.random.number()
+    }
+
+    fn announce_whole(&mut self) {
+        self.mailbox.borrow_mut().is_whole = true;
     }
 
     fn elapsed_ms(&self) -> u64 {

@@ -26,7 +26,9 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
 use self::admission::{Form, Job};
 use self::holder::{Ending, Steps};
+use super::askers::Terms;
 use super::{Core, blocking};
+use crate::buffer::Buffer;
 use crate::call::batch::{self, Batch};
 use crate::call::words::with_words;
 use crate::command::{Command, Value, Verb};
@@ -91,7 +93,7 @@ impl Jobs {
 
 impl Core {
     pub(super) fn has_news_for_jobs(&self) -> bool {
-        !self.context.mesh.ring_jobs.is_empty() || (self.bridge.has_replies && !self.jobs.is_empty())
+        !self.context.mesh.ring_jobs.is_empty() || (self.bridge.askers.has_replies && !self.jobs.is_empty())
     }
 
     /// Takes the new requests, and continues the jobs whose replies have come. False if there was nothing to do.
@@ -106,7 +108,7 @@ impl Core {
 
     #[inline(never)]
     fn run_jobs(&mut self) {
-        self.bridge.has_replies = false;
+        self.bridge.askers.has_replies = false;
         let had_unsent = std::mem::take(&mut self.jobs.has_unsent);
         let counts = |jobs: &Jobs| [jobs.running.len(), jobs.queued.len()];
         let before = counts(&self.jobs);
@@ -212,7 +214,8 @@ impl Core {
     /// Sends the requests of a job's step, and takes their replies. Returns whether all have come; one that broke off is empty.
     fn exchange_for(&mut self, running: &mut Running) -> bool {
         while let Some(request) = running.unsent.front() {
-            let Some(reply) = self.send_for_job(request) else {
+            let terms = running.steps.terms(request, running.job.whole());
+            let Some(reply) = self.send_for_job(request, terms) else {
                 self.jobs.has_unsent = true;
                 return false;
             };
@@ -230,11 +233,15 @@ impl Core {
     }
 
     /// `None` if the cluster has no room for the request.
-    fn send_for_job(&mut self, Request { key, call, value, words }: &Request) -> Option<Receiver<Vec<u8>>> {
+    fn send_for_job(
+        &mut self,
+        Request { key, call, value, words }: &Request,
+        terms: Option<Terms>,
+    ) -> Option<Receiver<Vec<u8>>> {
         let (sender, receiver) = bounded(1);
         let Some((key, mut turn)) = Key::named(&key.name, key.database).zip(self.context.turn()) else { return Some(receiver) };
         let (origin, command) =
-            (self.bridge.expect(sender), Command { key, verb: Verb::Call(*call), value: Value::Bytes(value) });
+            (self.bridge.expect_on(sender, terms), Command { key, verb: Verb::Call(*call), value: Value::Bytes(value) });
         if turn.submit(origin, &command, Head::Resp(resp::Head::raw()), words) {
             return Some(receiver);
         }
@@ -245,7 +252,8 @@ impl Core {
     fn finish(&mut self, Running { job, steps, .. }: Running, ending: Ending) {
         job.exclusive_hashes().iter().for_each(|hash| _ = self.jobs.locked.remove(hash));
         let (ticket, cross_node, registry) = (job.request.ticket, &job.cross_node, self.context.protocol.registry);
-        let bytes = match ending {
+        let mut answer = Buffer::default();
+        answer.bytes = match ending {
             Ending::NotTaken => return self.leave_to_thread(job.request),
             Ending::Versions(versions) => self.add_watches(&job, versions).to_vec(),
             Ending::Failed(failure) => cross_node.fail(failure),
@@ -255,6 +263,11 @@ impl Core {
                     Some(ForWaiter { result, .. }) => _ = result.send(Attempted::Ran(Outcome::Waits(patience_ms, nothing))),
                     None => self.park(ticket, Blocking::new(registry, job.into_batch()), patience_ms, nothing),
                 };
+            }
+            Ending::InPieces(body) => {
+                cross_node.executed.fetch_add(job.is_cross_node.into(), Relaxed);
+                answer.put_body(body);
+                Vec::new()
             }
             Ending::Done(Outcome::Answered(bytes) | Outcome::Waits(_, bytes)) => {
                 cross_node.executed.fetch_add(job.is_cross_node.into(), Relaxed);
@@ -266,15 +279,15 @@ impl Core {
             self.shared().services.watches.take(self.reader_of(ticket));
         }
         if let Some(ForWaiter { result, .. }) = &job.waiter {
-            _ = result.send(Attempted::Ran(Outcome::Answered(bytes)));
+            _ = result.send(Attempted::Ran(Outcome::Answered(answer.bytes)));
             return;
         }
         if job.may_wait() {
             let command = Blocking::new(registry, job.into_batch());
-            return blocking::deliver_or_undo(self, Served { ticket, command, bytes });
+            return blocking::deliver_or_undo(self, Served { ticket, command, bytes: answer.bytes });
         }
         self.note_if_slow(&job);
-        self.answer_control(ticket, bytes, false);
+        self.answer_control(ticket, answer, false);
     }
 
     /// Adds the keys of a `WATCH` to the watch of its connection, and returns the reply. A key that is watched twice keeps its first version.
