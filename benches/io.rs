@@ -1,10 +1,10 @@
-//! The cost of the sockets: the pump, stock glommio streams, and a bare io_uring echo that parses nothing.
+//! The cost of the sockets: the event loop on io_uring and on epoll, and a bare io_uring echo that parses nothing.
 //!
 //! Unit and workload: those of `loadgen compare`, which does the measuring in alternating rounds: microseconds of server CPU time per
 //! request, 50 connections, 1 and 16 requests in flight, 100-byte values. `SECONDS` (3) a round, `ROUNDS` (3).
 //!
-//! Would change our mind: a pump above 1.10 x the echo at 1 in flight (our own work would show beside the kernel's), or streams
-//! within 10 % of the pump (then the pump is not worth its code).
+//! Would change our mind: a pump above 1.10 x the echo at 1 in flight (our own work would show beside the kernel's), or epoll
+//! as cheap as the pump (then io_uring is not worth its code).
 #![allow(clippy::disallowed_methods)] // a bench starts processes
 
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ fn main() {
         if small {
             compare.args(["--keys", "1000", "--warm_up", "0.1"]);
         }
-        compare.args(["--", &format!("{node} --io pump"), &format!("{node} --io streams"), "echo"]);
+        compare.args(["--", &format!("{node} --io pump"), &format!("{node} --io epoll"), "echo"]);
         let status = compare.status().expect("loadgen starts");
         assert!(status.success(), "loadgen compare: {status}");
     }

@@ -365,7 +365,7 @@ pub mod runtime {
         pub use crate::runtime::shared::services::*;
     }
     pub mod streams {
-        pub use crate::runtime::io::fallback::*;
+        pub use crate::runtime::io::event_loop::streams::*;
     }
     pub mod sys {
         pub use crate::runtime::os::sys::ring_doorbell as ring;

@@ -75,8 +75,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let settings = ring::settings::at_start(keeper.config(), &given, security)?;
     keeper.take_settings(&settings);
     let options = keeper.config().options.clone();
-    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) =
-        plan_ring(keeper.config(), security, &settings.compared, io)?;
+    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(keeper.config(), security, &settings.compared)?;
     ring::upstream_rules::check_folders(&upstreams, plan.as_ref(), &options, security)?;
     let arena = map_memory(&options, arena_bytes, &keeper.config().ordered)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
@@ -274,7 +273,7 @@ impl ControlPlane {
             memory: memory.clone(),
             options: reported(options.clone(), admin.as_ref().is_some_and(admin::Prepared::has_admin_port)),
             published: published.clone(),
-            io: if cores.shared.services.has_event_loop() { IoBackend::Pump } else { IoBackend::Streams },
+            io: if cores.shared.services.backend() == Backend::Streams { IoBackend::Streams } else { IoBackend::Pump },
             findings,
             started: cores.shared.clock.now(),
         });
@@ -371,20 +370,16 @@ fn plan_ring(
     config: &Config,
     security: Security,
     compared: &DatabaseOptions,
-    io: Backend,
 ) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
     let options = &config.options;
     let (properties, digest) = (compared.properties.clone(), ordered::ring::digest(&compared.pinned, &compared.ordered.keys));
     let plan = ring::plan_with(&Options { properties, ..options.clone() }, &config.ring, security, digest)?;
     seed_collections(options, plan.as_ref());
     let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
-    if is_ring && io == Backend::Streams {
-        return Err(StartError("a ring of nodes cannot run with --io streams; leave --io at auto.".into()));
-    }
     let budget = Budget::new(options, is_ring)?;
     // The budget after others have joined.
     let in_ring = if is_ring { budget } else { Budget::new(options, plan.is_some()).unwrap_or(budget) };
-    let plan = plan.map(|plan| plan.with_memory(in_ring.handoff_bytes)).filter(|_| io != Backend::Streams);
+    let plan = plan.map(|plan| plan.with_memory(in_ring.handoff_bytes));
     Ok((plan, budget, in_ring))
 }
 

@@ -1,7 +1,7 @@
 //! The state that the connections of one core share: its shard, its mesh, the iteration's time, the way to the control plane.
 //!
 //! Lives here: the context of a core. Not here: its queues to other cores (`mesh`), one client's conversation (`connection`), I/O
-//! (`io::event_loop`, `io::fallback`).
+//! (`io::event_loop`).
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,9 +1,8 @@
 //! The I/O around the pure layers: sockets, files, clocks, and the threads of the cores.
 //!
 //! ```text
-//!   start_core: thread, pinned --+-- glommio executor --+-- Pump on its own io_uring --+--> Core -> Connection -> Shard
-//!                                |                      +-- Streams (stock glommio) ---+
-//!                                +-- without io_uring ----- Pump on epoll -------------+
+//!   start_core: thread, pinned --+-- glommio executor --> Pump on its own io_uring --+--> Core -> Connection -> Shard
+//!                                +-- without io_uring --> Pump on epoll -------------+
 //! ```
 //!
 //! A module imports only from those before it in this table. `tests/tidy/layers.rs` checks that, and lists the exceptions.
@@ -20,7 +19,7 @@
 //! | [`core`] | one core with all its connections, its log and its links, without sockets |
 //! | `sequencer` | one order for the requests of Redis clients on all cores |
 //! | `ordered` | the thread of the Raft groups |
-//! | `io` | the event loop and its fallback, which own the sockets |
+//! | `io` | the event loop, which owns the sockets |
 //!
 //! Lives here: I/O, clocks, threads of the data plane. Not here: what a command does, options, the control plane (`node`).
 #![allow(clippy::disallowed_methods)]
@@ -44,7 +43,6 @@ use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 
 use self::core::{Core, CoreDeps};
 use self::io::event_loop::{Pump, Sleepers};
-use self::io::fallback::Streams;
 use self::io::listener::Listener;
 use self::shared::backend::Backend;
 
@@ -55,7 +53,7 @@ old_paths!(runtime);
 pub enum IoBackend {
     /// Its own io_uring: multishot receives, one send per connection and turn.
     Pump,
-    /// Stock glommio streams: the baseline of benches.
+    /// The same event loop on epoll.
     Streams,
 }
 
@@ -105,8 +103,6 @@ type Hook<T> = Box<dyn FnOnce(&mut Core) -> T + Send>;
 /// Symptom: of 128 cores on two CPUs, some listened and never answered nor ended. Cause: glommio 0.9 looks at the timer before it runs the
 /// first task of a turn, and where it had already fired (the thread did not run for those 5 ms) it sleeps as if there were none to run.
 const PREEMPT_TIMER: Duration = Duration::from_secs(3600);
-/// The same for streams, whose tasks keep each other from the reactor until it fires.
-const PREEMPT_TIMER_STREAMS: Duration = Duration::from_millis(100);
 /// Memory that glommio registers for direct I/O, which data cores do without glommio.
 const IO_MEMORY_BYTES: usize = 64 << 10;
 
@@ -135,13 +131,13 @@ pub(crate) fn start_core_with(
     std::thread::Builder::new().name(format!("pbcache-{index}")).spawn(move || {
         // A core that cannot be pinned only loses some speed. glommio's own pinning fails without /sys.
         _ = start.cpu.map(|id| core_affinity::set_for_current(core_affinity::CoreId { id }));
-        if start.backend == Backend::Epoll {
+        if start.backend.is_on_epoll() {
             return futures_lite::future::block_on(run_core(Core::new(deps()), start, ready));
         }
         let executor = LocalExecutorBuilder::new(Placement::Unbound)
             .name(&format!("pbcache-{index}"))
             .io_memory(IO_MEMORY_BYTES)
-            .preempt_timer(if start.backend == Backend::Streams { PREEMPT_TIMER_STREAMS } else { PREEMPT_TIMER })
+            .preempt_timer(PREEMPT_TIMER)
             .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
             .make();
         match executor {
@@ -155,16 +151,10 @@ pub(crate) fn start_core_with(
 async fn run_core(mut core: Core, start: CoreStart, ready: impl FnOnce(IoResult<()>)) -> Result<(), String> {
     let CoreStart { backend, idle_timeout_s, hooks, sleepers, .. } = start;
     let listeners = (hooks.before)(&mut core);
-    let finish = |core: &mut Core| core.close_log().and((hooks.after)(core));
-    if backend == Backend::Streams {
-        let started = listeners.and_then(|listeners| Ok((Streams::new(core, idle_timeout_s)?, listeners)));
-        let (streams, listeners) = report(started, ready)?;
-        streams.clone().run(listeners).await;
-        return finish(&mut streams.core());
-    }
     let mut pump = report(listeners.and_then(|listeners| Pump::on(backend, core, listeners, idle_timeout_s)), ready)?;
     sleepers.into_iter().for_each(|sleepers| pump.join_sleepers(sleepers));
-    finish(pump.serve().await.map_err(|error| error.to_string())?)
+    let core = pump.serve().await.map_err(|error| error.to_string())?;
+    core.close_log().and((hooks.after)(core))
 }
 
 /// Tells `ready` whether the core has started.

@@ -197,8 +197,7 @@ fn large_values_travel_whole_in_both_directions() {
 #[test]
 #[ignore = "slow"]
 fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
-    // Streams keep 16 KiB to read into and their output for every connection.
-    for (engine, allowance) in uring::usable([("pump", 16 << 20), ("epoll", 16 << 20), ("streams", 24 << 20)]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "2", "--memory_size", "64", "--io", engine]);
         let mut client = server.connect();
         client.ask(set("k", &value(10_000)), "STORED\r\n");
@@ -219,7 +218,7 @@ fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
             client.ask("get k\r\n", hit("k", &value(10_000)));
         }
         let grown = server.data_bytes().saturating_sub(before);
-        assert!(grown < allowance, "{engine}: grew by {grown} bytes");
+        assert!(grown < 16 << 20, "{engine}: grew by {grown} bytes");
         // A slow reader that wakes up gets everything, unharmed.
         let mut late = Client::new(greedy.swap_remove(0));
         (0..200).for_each(|_| late.expect(hit("k", &value(10_000))));
@@ -230,7 +229,7 @@ fn a_reader_that_never_reads_costs_bounded_memory_and_hurts_nobody() {
 
 #[test]
 fn half_closed_sockets_get_their_answers() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "2", "--io", engine]);
         let mut client = server.connect();
         let requests = (0..100).map(|i| format!("get key{i}\r\n")).collect::<String>();

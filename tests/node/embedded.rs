@@ -16,7 +16,6 @@ use pbcache::upstream::{Change, Failure, Loaded, Upstream, Written};
 use pbcache::{Builder, Client, Doors, Error, Node, Pending, Reply, Ttl};
 use support::node;
 use support::process::RunToEnd;
-use support::uring;
 use support::wait::until;
 
 use crate::disk::folder::{PATIENCE, Site};
@@ -71,7 +70,7 @@ fn patiently<T>(mut send: impl FnMut() -> Pending<T>) -> T {
 
 #[test]
 fn items_are_stored_compared_counted_and_deleted() {
-    for (cores, io) in uring::usable([(1, "auto"), (3, "auto"), (2, "streams")]) {
+    for (cores, io) in [(1, "auto"), (3, "auto"), (2, "epoll")] {
         let node = Node::builder().cores(cores).option("io", io).start().unwrap();
         let cache = node.client();
         assert_eq!((node.address(), node.ready().wait()), (None, Ok(())));

@@ -65,7 +65,7 @@ fn a_refused_client_reads_its_answer(engine: &str) {
 #[test]
 #[ignore = "slow"]
 fn a_refused_client_reads_its_answer_before_the_end() {
-    uring::usable(["pump", "streams"]).into_iter().for_each(a_refused_client_reads_its_answer);
+    uring::usable(["pump", "epoll"]).into_iter().for_each(a_refused_client_reads_its_answer);
 }
 
 /// Slow clients of all kinds at once, beside one that is not.
@@ -108,7 +108,7 @@ fn slow_clients_are_told_so(engine: &str) {
 #[ignore = "slow"]
 fn slow_clients_are_told_so_and_closed() {
     std::thread::scope(|scope| {
-        for engine in uring::usable(["pump", "epoll", "streams"]) {
+        for engine in uring::usable(["pump", "epoll"]) {
             scope.spawn(move || slow_clients_are_told_so(engine));
         }
     });
@@ -200,7 +200,7 @@ fn answered(client: &mut Client, request: &str) -> String {
 
 #[test]
 fn while_a_node_is_about_to_end_connections_end_behind_their_next_answer() {
-    for engine in uring::usable(["auto", "streams"]) {
+    for engine in ["auto", "epoll"] {
         let mut server = Node::start(&["--cores", "2", "--drain_delay", "600", "--io", engine]);
         let mut text = server.connect();
         text.ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");

@@ -8,7 +8,6 @@ use support::node::Node as NodeProcess;
 use support::redis::Redis;
 use support::stories::mix;
 use support::stories::ordered::{self, connect, is_refused};
-use support::uring;
 use support::wait::until;
 
 const ORDERED: [&str; 8] = ["--cores", "2", "--database", "2=ordered", "--database", "3=ordered", "--ordered_prefix", "lock:"];
@@ -40,8 +39,7 @@ fn commands_transactions_and_scripts_keep_to_one_tag() {
 
 #[test]
 fn clients_wait_for_ordered_keys() {
-    let io = if uring::is_refused() { "epoll" } else { "streams" };
-    let (_server, node) = start(&["--io", io, "--conn_limit", "4000"]);
+    let (_server, node) = start(&["--io", "epoll", "--conn_limit", "4000"]);
     ordered::waiters_are_served_in_their_order(&node, &node);
     ordered::readers_of_streams_are_woken(&node, &node);
     ordered::an_element_is_sent_or_stays(&node, &node);

@@ -32,6 +32,6 @@ pub fn environment() -> Option<(&'static str, &'static str)> {
 /// The cases that can run here. A case needs io_uring if its `Debug` text names such a backend, so it may have any shape.
 pub fn usable<T: Debug>(cases: impl IntoIterator<Item = T>) -> Vec<T> {
     let is_allowed = !skip_if_refused();
-    let needs_uring = |case: &T| ["pump", "streams", "io_uring"].iter().any(|name| format!("{case:?}").contains(name));
+    let needs_uring = |case: &T| ["pump", "io_uring"].iter().any(|name| format!("{case:?}").contains(name));
     cases.into_iter().filter(|case| is_allowed || !needs_uring(case)).collect()
 }

@@ -26,7 +26,6 @@ use crate::protocol::{VERSION, http};
 use crate::runtime::connection::State;
 use crate::runtime::core::Described;
 use crate::runtime::mesh::AccessCounts;
-use crate::runtime::shared::backend::Backend;
 use crate::runtime::shared::services::Services;
 use crate::time::Timestamp;
 
@@ -369,10 +368,10 @@ pub(super) fn with_crossing(mut lines: Lines, services: &Services) -> Lines {
 
 /// Corrects the lines of `stats` and `stats settings` that name the I/O backend. `Options` cannot tell that it is epoll.
 pub(in crate::node) fn with_backend(mut lines: Lines, services: &Services) -> Lines {
-    for (name, value) in lines.iter_mut().filter(|_| services.backend() == Backend::Epoll) {
+    for (name, value) in lines.iter_mut().filter(|_| services.backend().is_on_epoll()) {
         match name.as_str() {
             "libevent" => *value = "none-epoll".into(),
-            "pbcache_io" | "pbcache_engine" => *value = Backend::Epoll.name().into(),
+            "pbcache_io" | "pbcache_engine" => *value = services.backend().name().into(),
             _ => {}
         }
     }

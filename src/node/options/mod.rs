@@ -263,7 +263,7 @@ pub enum IoChoice {
     Auto,
     /// The pump on io_uring, or nothing.
     Pump,
-    /// Stock glommio streams.
+    /// The event loop on epoll.
     Streams,
 }
 

@@ -251,7 +251,7 @@ pub const ROWS: &[Row] = &[
     row(NODE, "io", One("NAME"), "auto")
         .also(&["engine"])
         .bounds(Words(&["auto", "io_uring", "epoll", "pump", "streams"]))
-        .doc("I/O backend. `auto` takes `io_uring`, which needs Linux 6.1, and `epoll` where that is refused. `pump` is another name for `io_uring`. `streams` is an older and slower backend on io_uring, which does not work in a ring."),
+        .doc("I/O backend. `auto` takes `io_uring`, which needs Linux 6.1, and `epoll` where that is refused. `pump` is another name for `io_uring`, and `streams` for `epoll`."),
     row(NODE, "crossing", One("NAME"), "borrow")
         .bounds(Words(&Crossing::NAMES))
         .doc("How a core serves a key of another core. `hop` always sends that core a message; `read` answers gets directly from that core's memory; `borrow` also executes short commands on that core's items while it is in the kernel."),

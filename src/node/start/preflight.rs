@@ -35,6 +35,9 @@ pub(crate) fn choose_backend(config: &Config) -> Result<Backend, String> {
     if choice == IoChoice::Auto && config.wants_epoll {
         return Ok(Backend::Epoll);
     }
+    if choice == IoChoice::Streams {
+        return Ok(Backend::Streams);
+    }
     let memlock = if config.is_embedded { check_memlock(cores) } else { raise_memlock(cores) };
     if choice != IoChoice::Auto {
         return memlock.and_then(|()| choose_io(choice)).map(Backend::from);
@@ -50,7 +53,7 @@ pub(crate) fn choose_backend(config: &Config) -> Result<Backend, String> {
     Ok(Backend::Epoll)
 }
 
-/// Which of the backends on io_uring the cores can use.
+/// The backend for a choice, by a probe of io_uring.
 ///
 /// # Errors
 /// One sentence, when io_uring is not allowed at all or the pump was asked for and the kernel lacks what it needs.
@@ -62,7 +65,7 @@ pub fn choose_io(choice: IoChoice) -> Result<IoBackend, String> {
         (_, Err(error)) if error.raw_os_error() == Some(libc::ENOMEM) => Err(start_failure(&error)),
         (_, Ok(())) => Ok(IoBackend::Pump),
         (IoChoice::Auto, Err(error)) => {
-            log::warn!("--io pump needs Linux 6.1 or later ({error}); using the slower --io streams");
+            log::warn!("--io pump needs Linux 6.1 or later ({error}); using epoll");
             Ok(IoBackend::Streams)
         }
         (IoChoice::Pump, Err(error)) => Err(format!("--io pump needs Linux 6.1 or later ({error}); leave --io at auto.")),

@@ -3,7 +3,7 @@
 //! A client has `limits::HTTP_IDLE_S_MAX` between two requests, and `limits::HTTP_REQUEST_S_MAX` for a request, plus time for its body.
 //! Time in which the client waits for the node does not count.
 //!
-//! Lives here: when a client is overdue, and its last answer. Not here: timers and closing (`io::event_loop`, `io::fallback`).
+//! Lives here: when a client is overdue, and its last answer. Not here: timers and closing (`io::event_loop`).
 
 use super::client::ClientState;
 use crate::buffer::Buffer;

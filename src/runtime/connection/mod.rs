@@ -10,7 +10,7 @@
 //! under way. It then keeps its unparsed bytes (`input`), and the owner of the socket stops reading and calls `receive` again later.
 //! Only a client that has stopped reading is read on (`pipeline`): it may be waiting for the end of its own write.
 //!
-//! Lives here: the choice between client and node. Not here: the rules for either (`client`, `node`), sockets (`io::event_loop`, `io::fallback`).
+//! Lives here: the choice between client and node. Not here: the rules for either (`client`, `node`), sockets (`io::event_loop`).
 
 mod bodies;
 mod client;
@@ -642,11 +642,6 @@ impl Connection {
             .filter(|client| redis::pipeline_order::is_cut(client))
             .map(redis::pipeline_order::drop_cut_command)
             .is_some()
-    }
-
-    /// Whether all its unanswered requests are the first keys of a command, whose others it has yet to send.
-    pub(super) fn awaits_rest_of_command(&self) -> bool {
-        self.held.is_none() && self.client().is_some_and(redis::pipeline_order::awaits_rest)
     }
 
     /// Whether it has sent the first keys of a command, and may still send the others.

@@ -8,7 +8,7 @@
 //! Back-pressure alone would have both sides wait for ever, each in its write. A client that reads while it writes never stalls, so it
 //! gets back-pressure and displaces no items. Chunks stay apart from the conversation's input, which is moved each time that a part is parsed.
 //!
-//! Lives here: the chunks, their bound, the refusal. Not here: noticing a stall (`io::event_loop::send`, `io::fallback`), parsing (`parse`).
+//! Lives here: the chunks, their bound, the refusal. Not here: noticing a stall (`io::event_loop::send`), parsing (`parse`).
 
 use std::collections::VecDeque;
 

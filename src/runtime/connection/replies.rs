@@ -150,10 +150,6 @@ impl Replies {
         self.mark = self.next_slot();
     }
 
-    pub(super) fn first_slot(&self) -> u32 {
-        self.first
-    }
-
     /// Number that the next slot will have.
     #[inline]
     pub fn next_slot(&self) -> u32 {

@@ -6,7 +6,7 @@
 //!   inbox        --> pull_inbox --> replies and tasks of the control plane, handled between requests
 //! ```
 //!
-//! Both I/O backends drive the same core: `io::event_loop` (our own io_uring) and `io::fallback` (stock glommio).
+//! `io::event_loop` drives it, on io_uring or epoll.
 //!
 //! | submodule | job |
 //! |---|---|

@@ -10,7 +10,6 @@
 //! threads (`runtime::upstream`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
@@ -103,7 +102,5 @@ impl Core {
     }
 }
 
-/// How often a core without a tick of its own checks the deadlines of its loads.
-pub(in crate::runtime) const TICK: Duration = Duration::from_millis(10);
 /// Most results that one turn handles, because each may copy a value of the largest size.
 const RESULTS_PER_TURN_MAX: usize = 64;

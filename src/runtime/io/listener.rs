@@ -14,7 +14,7 @@
 //! A listener that is only closed lives on in the accept that the kernel has not cancelled yet, beyond the end of the process.
 //!
 //! Lives here: binding, admission, and the shutdown of a listener. Not here: the allowed addresses and limits
-//! (`shared::services`), accepting (`event_loop`, `fallback`), the choice of a connection's core (`shared::steering`).
+//! (`shared::services`), accepting (`event_loop`), the choice of a connection's core (`shared::steering`).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

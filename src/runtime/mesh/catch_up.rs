@@ -184,8 +184,7 @@ impl WaitSignal {
     }
 }
 
-/// Whether a core may have unread input, and will read it soon. With `--io streams`, a turn polls no socket. While the node stops, a core
-/// without connections may have ended.
+/// Whether a core may have unread input, and will read it soon. While the node stops, a core without connections may have ended.
 pub(crate) fn is_worth_asking(core: usize, shared: &Shared) -> bool {
     (shared.cores[core].connections.load(Relaxed) > 0 || shared.listening.load(Relaxed) as usize == shared.cores.len())
         && shared.services.has_event_loop()

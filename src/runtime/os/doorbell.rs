@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   other thread --+--write--> bell (pipe) -------> read by the core's own io_uring
-//!                  +--write--> signal (eventfd) --> watched by epoll, or read by a task of glommio with `--io streams`
+//!                  +--write--> signal (eventfd) --> watched by epoll, or read by a task of `Doorbell::start`
 //! ```
 //!
 //! The eventfd must be in blocking mode, or glommio's read returns at once. The bell is a pipe so that an io_uring can pass it on to

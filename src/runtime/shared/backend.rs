@@ -10,7 +10,7 @@ pub(crate) enum Backend {
     Uring,
     /// The same event loop on epoll, without glommio.
     Epoll,
-    /// glommio's streams.
+    /// As `Epoll`, under the name that `--io streams` has in statistics.
     Streams,
 }
 
@@ -24,8 +24,12 @@ impl Backend {
         }
     }
 
+    pub fn is_on_epoll(self) -> bool {
+        self != Self::Uring
+    }
+
     /// The kernel's interface.
     pub fn interface(self) -> &'static str {
-        if self == Self::Epoll { "epoll" } else { "io_uring" }
+        if self.is_on_epoll() { "epoll" } else { "io_uring" }
     }
 }

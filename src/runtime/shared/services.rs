@@ -301,9 +301,9 @@ impl Services {
         self.backend.get().copied().unwrap_or_default()
     }
 
-    /// Whether the cores run the event loop, whose turns poll all sockets and know how much of a reply is unread.
+    /// Whether event loops drive the cores. A program may also call a `Core` by hand, and nothing polls its sockets then.
     pub(crate) fn has_event_loop(&self) -> bool {
-        matches!(self.backend.get(), Some(Backend::Uring | Backend::Epoll))
+        self.backend.get().is_some()
     }
 
     /// Keeps a doorbell's descriptors open as long as any thread can ring it. Otherwise a late write would go to the next file that

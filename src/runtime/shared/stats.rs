@@ -10,7 +10,7 @@
 //! runs.
 //!
 //! Lives here: the contents of the board, and their order. Not here: the reports made from them (`node::statistics`,
-//! `node::admin`), when the board is written (`io::event_loop`, `io::fallback`).
+//! `node::admin`), when the board is written (`io::event_loop`).
 
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};

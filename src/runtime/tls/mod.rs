@@ -7,8 +7,7 @@
 //!
 //! A connection of a listener without TLS never has a layer. Nodes meet in plain text on any port, and turn to TLS by themselves (`nodes`).
 //!
-//! Reading order: `records`, `handshake`, `certificates`, `authorities`, `io::tls_acceptor`, `nodes`; then `io::event_loop::tls`, or
-//! `io::tls_stream` for streams.
+//! Reading order: `records`, `handshake`, `certificates`, `authorities`, `io::tls_acceptor`, `nodes`; then `io::event_loop::tls`.
 //!
 //! Lives here: the rule of each listener, and layers on their way between threads. Not here: options (`node::options::tls`).
 

@@ -22,7 +22,6 @@ use support::node::{Node, command, program};
 use support::ports::{addresses, free_port};
 use support::process::Process;
 use support::skip;
-use support::uring;
 use support::wait::{TIMEOUT, until_ok};
 
 use self::asking::{ask, get};
@@ -58,7 +57,7 @@ pub fn get_until(port: u16, path: &str, mut is_wanted: impl FnMut(&asking::Answe
 
 #[test]
 fn what_clients_did_is_in_the_metrics() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let (server, port) = start(&["--cores", "2", "--io", io]);
         let mut client = server.connect();
         for key in 0..20 {

@@ -5,3 +5,4 @@ mod crossing;
 mod one_path;
 mod sleep;
 mod steering;
+mod streams;

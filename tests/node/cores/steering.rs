@@ -10,7 +10,7 @@ use support::uring;
 
 #[test]
 fn connections_are_spread_evenly() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "4", "--io", engine]);
         let mut clients: Vec<_> = (0..40).map(|_| server.connect()).collect();
         clients.iter_mut().for_each(|client| client.ask("get a\r\n", "END\r\n"));

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use support::node::{self, Client, Node};
 use support::ports::{free_port, is_free};
-use support::uring;
 use support::wait::until;
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
@@ -260,7 +259,7 @@ fn a_node_without_durability_writes_only_its_member_table() {
 fn items_follow_every_change_of_mode_and_cores() {
     let site = Site::new();
     site.start(ALWAYS).fill("0");
-    let steps = uring::usable(["always -t 3", "snapshot -t 1", "snapshot -t 4", "everysec -t 3 --io streams", "always -t 2"]);
+    let steps = ["always -t 3", "snapshot -t 1", "snapshot -t 4", "everysec -t 3 --io epoll", "always -t 2"];
     for (round, step) in steps.iter().enumerate() {
         // A crash right after the conversion loses nothing either.
         drop(site.start(&format!("--durability {step}")));

@@ -13,7 +13,6 @@ use support::node::{Node, command};
 use support::ports::{free_port, is_free};
 use support::redis::Redis;
 use support::skip;
-use support::uring;
 use support::wait::until;
 
 use crate::admin::api::{expect_as_described, json};
@@ -142,7 +141,7 @@ fn config_set_begins_a_log_and_changes_the_mode() {
 
 #[test]
 fn waitaof_covers_the_pipelined_writes_of_every_client() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let (place, options) = (Place::new(), format!("--durability everysec --io {io}"));
         let (server, mut redis) = place.start(&options);
         assert_eq!(redis.ask("MULTI; WAITAOF 1 0 0; EXEC"), "OK; QUEUED; 0 0");

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use support::node::{self, Node};
 use support::ports::free_port;
 use support::redis::Redis;
-use support::uring;
 
 /// The environment variable with which a test build spills all values before each command.
 pub const SPILL_AT_ONCE: &str = "PBCACHE_SPILL_AT_ONCE";
@@ -68,7 +67,7 @@ fn pipeline(numbers: std::ops::Range<usize>, command: impl Fn(usize) -> String) 
 #[ignore = "slow"]
 fn more_values_than_fit_in_memory_are_all_kept() {
     let value = |number: usize| format!("{number:08}").repeat(512);
-    for io in uring::usable(["auto", "epoll", "streams"]) {
+    for io in ["auto", "epoll"] {
         let file = FlashFile::new();
         let node = Node::start(&["--cores", "2", "-m", "16", "-M", "--io", io, "--flash", &file.option()]);
         let mut client = connect(&node);

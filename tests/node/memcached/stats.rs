@@ -241,7 +241,7 @@ fn check_states(who: &str, connect: &dyn Fn() -> Client) {
 #[test]
 #[ignore = "needs memcached"]
 fn connections_are_listed_with_what_they_are_at() {
-    for options in uring::usable([&["--cores", "2"][..], &["--cores", "1", "--io", "streams"]]) {
+    for options in [&["--cores", "2"][..], &["--cores", "1", "--io", "epoll"]] {
         let server = Node::start(options);
         check_states("pbcache", &|| server.connect());
     }

@@ -192,7 +192,7 @@ fn run_script(who: &str, connect: &dyn Fn() -> Client) {
 #[test]
 #[ignore = "needs memcached"]
 fn lines_about_items_are_those_of_memcached() {
-    for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
+    for options in [&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "epoll"]] {
         let server = Node::start(options);
         run_script(&format!("pbcache {options:?}"), &|| server.connect());
     }
@@ -302,7 +302,7 @@ fn check_connections(who: &str, address: SocketAddr, connect: &dyn Fn() -> Clien
 #[test]
 #[ignore = "needs memcached"]
 fn connections_are_told_when_they_come_and_why_they_go() {
-    for options in uring::usable([&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "streams"]]) {
+    for options in [&["--cores", "1"][..], &["--cores", "3"], &["--cores", "2", "--io", "epoll"]] {
         let server = Node::start(options);
         check_connections(&format!("pbcache {options:?}"), server.address(), &|| server.connect());
     }
@@ -386,7 +386,7 @@ fn twenty_may_watch_and_one_that_goes_makes_room() {
 
 #[test]
 fn a_node_ends_though_somebody_watches() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut watcher = watch(server.connect(), "fetchers connevents");
         server.signal(libc::SIGTERM);

@@ -95,7 +95,7 @@ fn a_pipeline_that_outgrows_both_sockets_is_answered() {
     for (engine, exchanges) in uring::usable([
         ("pump", keys.each_ref().map(redis)),
         ("pump", keys.each_ref().map(text)),
-        ("streams", keys.each_ref().map(redis)),
+        ("epoll", keys.each_ref().map(redis)),
     ]) {
         let server = Node::start(&["--cores", "2", "--io", engine]);
         keys.iter().for_each(|key| assert_eq!(connect(&server).call(&["SET", key, &value]), "OK"));
@@ -129,7 +129,7 @@ fn a_pipeline_that_outgrows_the_memory_ends_with_an_error() {
 #[test]
 #[ignore = "slow"]
 fn subscribers_that_do_not_read_share_one_bound() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "2", "--memory_size", "100", "--io", engine]);
         let subscribe = |_| {
             let mut client = connect(&server);
@@ -151,14 +151,14 @@ fn subscribers_that_do_not_read_share_one_bound() {
 #[test]
 #[ignore = "slow"]
 fn a_long_message_reaches_a_crowd_in_little_memory() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "1", "--memory_size", "100", "--io", engine]);
         let mut subscribers: Vec<_> = (0..400).map(|_| connect(&server)).collect();
         subscribers.iter_mut().for_each(|client| assert_eq!(client.ask("SUBSCRIBE news"), "subscribe news 1"));
         let message = "m".repeat(300_000);
         assert_eq!(connect(&server).call(&["PUBLISH", "news", &message]), "400");
         subscribers.iter_mut().for_each(|client| assert!(client.answer().ends_with(&message), "{engine}"));
-        assert!(engine == "streams" || peak_mb(&server) < 64, "{} MiB", peak_mb(&server));
+        assert!(peak_mb(&server) < 64, "{} MiB", peak_mb(&server));
     }
 }
 

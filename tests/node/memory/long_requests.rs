@@ -9,7 +9,6 @@ use std::net::TcpStream;
 use support::node::{Node, command};
 use support::ports::free_port;
 use support::redis::Redis;
-use support::uring;
 use support::wait::until;
 
 use super::bounds::{connect, peak_mb};
@@ -109,9 +108,7 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
 #[ignore = "slow"]
 fn a_full_store_refuses_long_requests_and_goes_on() {
     // A user with limited rights has each request read as a whole before it is parsed.
-    for (options, user) in
-        uring::usable([("-M", ""), ("-M --io streams", ""), ("--database 0=keep", "ACL SETUSER default -flushall")])
-    {
+    for (options, user) in [("-M", ""), ("-M --io epoll", ""), ("--database 0=keep", "ACL SETUSER default -flushall")] {
         let server = start(options);
         let (mut client, long) = (connect(&server), "x".repeat(LONG_BYTES));
         assert!(user.is_empty() || client.ask(user) == "OK");

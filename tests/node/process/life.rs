@@ -13,9 +13,7 @@ use support::uring;
 
 #[test]
 fn termination_answers_what_is_in_flight_and_exits_with_0() {
-    for (signal, engine) in
-        uring::usable([(libc::SIGTERM, "pump"), (libc::SIGINT, "pump"), (libc::SIGTERM, "epoll"), (libc::SIGTERM, "streams")])
-    {
+    for (signal, engine) in uring::usable([(libc::SIGTERM, "pump"), (libc::SIGINT, "pump"), (libc::SIGTERM, "epoll")]) {
         let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut client = server.connect();
         let requests = (0..1000).map(|i| format!("get key{i}\r\n")).collect::<String>();
@@ -30,7 +28,7 @@ fn termination_answers_what_is_in_flight_and_exits_with_0() {
 
 #[test]
 fn an_idle_connection_does_not_delay_the_end() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let _silent = server.connect();
         let mut idle = server.connect();
@@ -44,7 +42,7 @@ fn an_idle_connection_does_not_delay_the_end() {
 #[cfg(feature = "debugtime")]
 #[test]
 fn a_clock_that_stands_still_does_not_delay_the_end() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let mut server = Node::start(&["--cores", "2", "--io", engine]);
         let mut idle = server.connect();
         idle.ask("debugtime p\r\n", "OK\r\n");
@@ -96,7 +94,7 @@ fn an_idle_node_uses_no_cpu() {
 #[test]
 fn a_unix_socket_serves_the_same_items() {
     let path = std::env::temp_dir().join(format!("pbcache-test-{}.sock", std::process::id()));
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let server = Node::start(&["--cores", "2", "--unix_socket", path.to_str().unwrap(), "--io", engine]);
         let stream = UnixStream::connect(&path).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();

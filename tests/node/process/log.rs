@@ -13,7 +13,6 @@ use serde_json::Value;
 use support::node::{Node, command};
 use support::ports::free_port;
 use support::process::RunToEnd;
-use support::uring;
 
 use super::{output_of, path};
 use crate::admin::asking::ask;
@@ -47,9 +46,6 @@ fn count(lines: &[String], parts: &[&str]) -> usize {
 /// Symptom: the log told neither of a start nor of a stop. Cause: INFO needed `-v`. Cure: events are shown by default.
 #[test]
 fn start_and_stop_are_one_line_each() {
-    if uring::skip_if_refused() {
-        return;
-    }
     for (signal, reason) in
         [(Some(libc::SIGTERM), "received SIGTERM"), (Some(libc::SIGINT), "received SIGINT"), (None, "a client has sent")]
     {

@@ -129,18 +129,9 @@ fn fifty_restarts_on_one_port_reset_nobody() {
 }
 
 #[test]
-#[ignore = "needs root where the kernel reserves filters on TCP sockets"]
-fn restarts_with_stock_streams_reset_nobody() {
-    if uring::skip_if_refused() {
-        return;
-    }
-    restart(10, &["--cores", "2", "--conn_limit", "500", "--io", "streams"]);
-}
-
-#[test]
 fn restarts_on_a_unix_socket_reset_nobody() {
     let path: PathBuf = std::env::temp_dir().join(format!("pbcache-test-{}-restart.sock", std::process::id()));
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let place = path.clone();
         let clients = Clients::start(move || {
             let stream = UnixStream::connect(&place)?;

@@ -8,7 +8,6 @@ use support::node::{Node, command};
 use support::ports::free_port;
 use support::process::RunToEnd;
 use support::redis::Redis;
-use support::uring;
 use support::wait::until;
 
 fn connect(server: &Node) -> Redis {
@@ -134,15 +133,13 @@ fn clients_that_leave_too_much_unread_are_closed() {
 
 #[test]
 fn the_hard_limit_of_subscribers_holds_with_either_io() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let server = Node::start(&["--cores", "1", "--io", io]);
         let (mut client, mut subscriber) = (connect(&server), connect(&server));
         assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
         assert_eq!(client.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1000 0 0"]), "OK");
         client.call(&["PUBLISH", "news", &"m".repeat(1000)]);
         assert_eq!(subscriber.answer(), "closed");
-        let soft = client.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 1 1"]);
-        assert!(io == "auto" || soft.contains("with --io streams only the hard limit"), "{soft}");
     }
 }
 

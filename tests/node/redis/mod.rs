@@ -21,7 +21,6 @@ use std::ops::Range;
 use pbcache::key::Key;
 use pbcache::routing::Routes;
 use support::node::{Client, Node};
-use support::uring;
 
 /// The core of a key, among two.
 fn core_of(name: &str) -> u16 {
@@ -107,7 +106,7 @@ fn delayed_flushes_take_no_threads_and_the_last_one_is_told() {
 #[test]
 #[ignore = "slow"]
 fn a_timeout_that_is_set_closes_silent_clients() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let server = Node::start(&["--cores", "1", "--io", io]);
         let mut client = server.connect();
         client.ask("CONFIG SET timeout 2\r\n", "+OK\r\n");

@@ -4,7 +4,6 @@
 
 use support::node::Node;
 use support::redis::Redis;
-use support::uring;
 use support::wait::until;
 
 fn connect(server: &Node) -> Redis {
@@ -27,11 +26,9 @@ fn next(monitor: &mut Redis) -> String {
     format!("{} {words}", who.split_once("127.0.0.1:").map_or(who.into(), |(database, _)| format!("{database}client")))
 }
 
-/// With `--io streams`: symptom: monitors and subscribers heard nothing while they were silent. Cause: their task waited in a read. Cure: the
-/// core's news end that read.
 #[test]
 fn a_monitor_reads_each_command_once_and_in_order() {
-    for options in uring::usable([["--cores", "3"], ["--io", "streams"]]) {
+    for options in [["--cores", "3"], ["--io", "epoll"]] {
         let server = Node::start(&options);
         let (mut monitor, mut client) = (monitor(&server), connect(&server));
         let commands =

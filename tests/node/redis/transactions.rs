@@ -5,14 +5,13 @@
 use support::node::Node;
 use support::redis::Redis;
 use support::stories::{postponed, quiet};
-use support::uring;
 
 use crate::disk::folder::{ALWAYS, Site};
 
 #[test]
 #[ignore = "slow"]
 fn commands_about_the_connection_take_effect_with_their_transaction() {
-    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams", "--cores 2 --database 1=together,keep"]) {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll", "--cores 2 --database 1=together,keep"] {
         let server = Node::start(&options.split(' ').collect::<Vec<_>>());
         postponed::tell(&server.address().to_string());
     }
@@ -22,7 +21,7 @@ fn commands_about_the_connection_take_effect_with_their_transaction() {
 
 #[test]
 fn a_client_that_has_turned_replies_off_gets_none() {
-    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll"] {
         let server = Node::start(&options.split(' ').collect::<Vec<_>>());
         quiet::tell(&server.address().to_string());
     }

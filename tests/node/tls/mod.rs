@@ -20,7 +20,7 @@ use support::node::{Client, Node};
 
 use crate::disk::folder::{PATIENCE, Site};
 
-const ENGINES: [&str; 3] = ["pump", "epoll", "streams"];
+const ENGINES: [&str; 2] = ["pump", "epoll"];
 
 type Secure = Client<StreamOwned<ClientConnection, TcpStream>>;
 

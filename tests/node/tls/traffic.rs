@@ -220,8 +220,6 @@ fn slow_readers_of_large_values_get_everything_and_cost_little_memory() {
     }
 }
 
-/// Symptom: with `--io streams` a subscriber got its messages only behind its next request, also without TLS. Cause: its task waited for the
-/// socket alone. Cure: it waits for the core's news too.
 #[test]
 #[ignore = "slow"]
 fn subscribers_waiters_and_long_answers_are_served() {
@@ -359,8 +357,6 @@ fn a_connection_that_the_node_ends_gets_close_notify() {
     }
 }
 
-/// Symptom: with `--io streams`, a client that wrote its whole pipeline before reading waited for ever. Cause: the stalled write held the
-/// records, so nothing was read ahead. Cure: reads share them.
 #[test]
 #[ignore = "slow"]
 fn a_pipeline_that_is_written_before_any_answer_is_read_gets_all_answers() {

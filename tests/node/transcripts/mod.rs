@@ -98,8 +98,8 @@ macro_rules! folder {
 
             #[test]
             #[ignore = "slow"]
-            fn against_a_node_with_stock_streams() {
-                run::against_node(stringify!($folder), true, &["--cores", "3", "--io", "streams"]);
+            fn against_a_node_on_epoll() {
+                run::against_node(stringify!($folder), true, &["--cores", "3", "--io", "epoll"]);
             }
 
             #[test]

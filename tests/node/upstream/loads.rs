@@ -8,17 +8,16 @@ use std::sync::{Arc, Mutex};
 use pbcache::upstream::{Failure, Loaded, Upstream};
 use support::mock_upstream::MockUpstream;
 use support::node::{Client, Node};
-use support::uring;
 use support::wait::until;
 
 use crate::admin::asking;
 
 const WAYS: [[&str; 4]; 3] =
-    [["--cores", "1", "--io", "auto"], ["--cores", "4", "--io", "auto"], ["--cores", "2", "--io", "streams"]];
+    [["--cores", "1", "--io", "auto"], ["--cores", "4", "--io", "auto"], ["--cores", "2", "--io", "epoll"]];
 
 /// Runs a story in each way, with an upstream for the prefix `u:` that has these settings.
 fn in_each_way(settings: &str, story: impl Fn(&Node, &MockUpstream)) {
-    for way in uring::usable(WAYS) {
+    for way in WAYS {
         let mock = MockUpstream::start();
         let upstream = mock.option(&format!("u:/timeout_ms=4000/call_ms=60000/absent=3600{settings}"));
         story(

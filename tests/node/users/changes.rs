@@ -5,7 +5,6 @@ use std::process::Command;
 use support::node::program;
 use support::ports::free_port;
 use support::process::RunToEnd;
-use support::uring;
 use support::wait::until;
 
 use super::*;
@@ -15,7 +14,7 @@ const ALL: &str = "~* &* +@all";
 
 #[test]
 fn a_user_that_is_removed_or_off_is_cut_off() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let node = Guarded::start(&[("ann", ALL), ("bob", ALL)], &["--io", io]);
         for (user, command) in [("ann", "ACL DELUSER ann"), ("bob", "ACL SETUSER bob off")] {
             let mut clients = [node.redis(user), node.redis(user), node.redis(user), node.text(user)];

@@ -4,7 +4,6 @@ use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
 use support::ports::free_port;
-use support::uring;
 
 use super::*;
 
@@ -41,7 +40,7 @@ fn a_name_that_only_the_parser_understands_is_refused() {
 
 #[test]
 fn a_login_holds_from_the_next_request_of_a_pipeline_until_reset() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let node = Guarded::start(&[WORKER], &["--io", io]);
         let mut client = node.server.connect();
         let (worker, admin) = (format!("AUTH worker worker{SECRET}"), format!("HELLO 2 AUTH admin admin{SECRET}"));

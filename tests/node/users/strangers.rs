@@ -10,7 +10,7 @@ use support::wait::until;
 use super::*;
 use crate::disk::folder::PATIENCE;
 
-const ENGINES: [&str; 3] = ["pump", "epoll", "streams"];
+const ENGINES: [&str; 2] = ["pump", "epoll"];
 
 /// Whether the node has ended a connection. Drops its answers, and does not wait.
 fn has_ended(client: &mut Client) -> bool {

@@ -503,11 +503,6 @@ pub fn listens(connection: &Connection) -> [usize; ChannelKind::COUNT] {
     client.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
 }
 
-/// Whether a client may receive unrequested output.
-pub(crate) fn awaits_pushes(connection: &Connection) -> bool {
-    connection.identity.tracking.is_some() || connection.client().is_some_and(|client| client.listening.is_some())
-}
-
 /// The limit on a connection's unread output; `None` if it is not a Redis client.
 pub(crate) fn output_limit<'a>(connection: &Connection, settings: &'a Settings) -> Option<&'a OutputLimit> {
     let client = connection.client().filter(|client| client.session.is_resp())?;

@@ -370,13 +370,6 @@ pub(in crate::runtime::connection) fn ready_count(client: &ClientState) -> usize
     }
 }
 
-/// Whether the first reply slot belongs to a command that has not arrived completely.
-pub(in crate::runtime::connection) fn awaits_rest(client: &ClientState) -> bool {
-    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref() else { return false };
-    let is_first = batch.entries().get(*command_start).is_some_and(|entry| entry.ticket.slot == client.replies.first_slot());
-    is_first && client.replies.is_midway && !client.input.closing
-}
-
 /// Whether the client's input has ended in the middle of a staged command.
 pub(in crate::runtime::connection) fn is_cut(client: &ClientState) -> bool {
     client.replies.is_midway && client.input.closing

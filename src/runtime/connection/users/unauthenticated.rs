@@ -5,7 +5,7 @@
 //! connection to another core.
 //!
 //! Lives here: which connections are unauthenticated, and their timeouts. Not here: their memory (`input`), their number
-//! (`shared::services`), closing (`io::event_loop`, `io::fallback`).
+//! (`shared::services`), closing (`io::event_loop`).
 
 use std::time::Duration;
 

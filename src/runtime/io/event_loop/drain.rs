@@ -8,8 +8,7 @@
 //!   the core    runs on, as other cores need its replies ---------> ends when no core listens and no connection is left
 //! ```
 //!
-//! Lives here: this order, and its timeout. Not here: how a listener ends (`io::listener`), the drain of `--io streams`
-//! (`io::fallback`).
+//! Lives here: this order, and its timeout. Not here: how a listener ends (`io::listener`).
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 

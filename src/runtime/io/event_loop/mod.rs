@@ -8,7 +8,7 @@
 //! The submodules follow the life of a socket. `accept` and `dial` open it, `receive` and `burst` read it, `send` writes it,
 //! `blocked` retries it, `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `visits` works for the cores that wait, `scheduling` sets the
 //! thread's policy, and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only
-//! `driver`, and the doorbell in `idle`, differ between io_uring and epoll.
+//! `driver`, and the doorbell in `idle`, differ between io_uring and epoll. `streams` runs the loop among other tasks.
 //!
 //! A new kind of I/O gets an `Op` for its [`Mark`], a method of `Driver`, an arm in `handle_completion`, and a file.
 //!
@@ -29,6 +29,7 @@ mod moves;
 mod receive;
 mod scheduling;
 mod send;
+pub(crate) mod streams;
 mod tls;
 mod visits;
 
@@ -208,7 +209,7 @@ impl Pump {
         Self::on(Backend::Uring, core, listeners, idle_timeout_s)
     }
 
-    /// As `new`, on epoll if that is the `backend`. It then needs no glommio executor.
+    /// As `new`, on epoll if the `backend` uses that. It then needs no glommio executor.
     pub(in crate::runtime) fn on(
         backend: Backend,
         mut core: Core,
@@ -220,7 +221,7 @@ impl Pump {
         core.shared().services.keep_doorbell(&doorbell);
         let state = core.context.mesh.own_state();
         let driver =
-            if backend == Backend::Epoll { Driver::on_epoll(&doorbell, state) } else { Driver::on_uring(&doorbell, state) }?;
+            if backend.is_on_epoll() { Driver::on_epoll(&doorbell, state) } else { Driver::on_uring(&doorbell, state) }?;
         core.shared().services.backend.get_or_init(|| backend);
         let mut pump = Self {
             scheduling: Scheduling::new(core.shared(), core.id()),
@@ -229,7 +230,7 @@ impl Pump {
             driver,
             doorbell,
             doorbell_value: Box::new(0),
-            listeners,
+            listeners: Vec::new(),
             sockets: Vec::new(),
             completions: Vec::with_capacity(1024),
             spare: Vec::with_capacity(1024),
@@ -260,10 +261,15 @@ impl Pump {
             steering: Steering::default(),
             sleepers: None,
         };
-        (0..pump.listeners.len()).for_each(|index| pump.arm_accept(index));
+        pump.listen(listeners);
         pump.arm_doorbell();
         pump.driver.enter(0, None)?;
         Ok(pump)
+    }
+
+    fn listen(&mut self, listeners: Vec<Listener>) {
+        self.listeners = listeners;
+        (0..self.listeners.len()).for_each(|index| self.arm_accept(index));
     }
 
     /// Runs until the control plane has asked for a drain and all connections are closed.
@@ -284,9 +290,13 @@ impl Pump {
                 glommio::executor().yield_if_needed().await;
             }
         }
-        self.core.context.shard.engine.close_gate();
-        self.finish_transfers()?;
+        self.end()?;
         Ok(&mut self.core)
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        self.core.context.shard.engine.close_gate();
+        self.finish_transfers()
     }
 
     /// Runs one turn, on the completions of the last `enter`. Returns whether there is more to do at once.

@@ -9,7 +9,7 @@
 //! rustls allocates for every record in both directions. So it hands out the keys, as it would to a kernel, and ring seals and opens in
 //! the caller's buffer. rustls keeps the key schedule, and is the other side in the tests.
 //!
-//! Lives here: sealing, opening, alerts and key updates. Not here: the handshake (`handshake`), sockets (`io::event_loop`, `io::fallback`).
+//! Lives here: sealing, opening, alerts and key updates. Not here: the handshake (`handshake`), sockets (`io::event_loop`).
 
 #[cfg(feature = "planted_faults")]
 pub(crate) mod pair;

@@ -3,7 +3,6 @@
 //! Lives here: `/api/v1/clients`. Not here: its guards (`orders`), `stats conns` (`stats`).
 
 use serde_json::json;
-use support::uring;
 
 use super::{TokenFile, event, json, post, start_with_token};
 use crate::admin::asking::get;
@@ -12,7 +11,7 @@ use crate::admin::others::Pair;
 
 #[test]
 fn a_client_is_found_by_its_name_and_closed_alone() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let (server, port, _token) = start_with_token(&["--io", io]);
         let (mut named, mut other) = (server.connect(), server.connect());
         named.ask("CLIENT SETNAME worker+1\r\n", "+OK\r\n");

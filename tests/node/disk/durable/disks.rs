@@ -10,7 +10,6 @@ use support::mock_upstream::MockUpstream;
 use support::node::{Node, command};
 use support::ports::free_port;
 use support::skip;
-use support::uring;
 use support::wait::until;
 
 use super::{IOS, PATIENCE, Redis, Site};
@@ -66,7 +65,7 @@ fn writes_and_their_readers_wait_for_the_disk() {
         ["SET #b 1", "OK", "DBSIZE"],
         ["FLUSHALL", "OK", "GET #b"],
     ];
-    for io in uring::usable(IOS) {
+    for io in IOS {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 2 --io {io}"));
         for (tag, case) in ["{a}", "{b}", "{c}"].into_iter().flat_map(|tag| cases.map(|case| (tag, case))) {
@@ -77,7 +76,7 @@ fn writes_and_their_readers_wait_for_the_disk() {
 
 #[test]
 fn transactions_waiters_and_quiet_stores_wait_but_other_readers_do_not() {
-    for io in uring::usable(IOS) {
+    for io in IOS {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 2 --io {io}"));
         let [mut writer, mut worker, mut witness, mut quiet] = [&server; 4].map(Redis::connect);
@@ -131,7 +130,7 @@ fn a_write_that_has_waited_for_a_load_waits_for_the_disk_and_a_loaded_value_keep
 
 #[test]
 fn a_long_pipeline_stops_behind_a_held_answer_and_goes_on_in_order() {
-    for io in uring::usable(IOS) {
+    for io in IOS {
         let site = Site::new();
         let server = site.start(&format!("--durability always --cores 1 --io {io}"));
         let ([mut client, mut witness], value) = ([&server; 2].map(Redis::connect), "v".repeat(5000));
@@ -164,7 +163,7 @@ fn answers_of_a_ring_wait_for_the_disks() {
 #[test]
 #[ignore = "slow"]
 fn a_disk_that_fails_gives_no_yes_and_writes_go_on_when_it_is_back() {
-    for io in uring::usable(IOS) {
+    for io in IOS {
         let (site, options) = (Site::new(), format!("--durability always --cores 2 --io {io}"));
         let server = site.start(&options);
         let mut client = Redis::connect(&server);

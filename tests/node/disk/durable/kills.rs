@@ -10,7 +10,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 use support::random::Random;
-use support::uring;
 use support::wait::until;
 
 use super::{IOS, PATIENCE, Redis, Site};
@@ -156,7 +155,7 @@ fn a_queue_has_every_job() {
 
 #[test]
 fn everysec_writes_without_further_requests_and_at_a_stop() {
-    for io in uring::usable(IOS) {
+    for io in IOS {
         let (site, options) = (Site::new(), format!("--durability everysec --cores 1 --io {io}"));
         let mut server = site.start(&options);
         let mut client = Redis::connect(&server);

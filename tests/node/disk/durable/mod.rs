@@ -20,7 +20,7 @@ use support::node::{Node, command};
 use support::ports::free_port;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const IOS: [&str; 3] = ["auto", "epoll", "streams"];
+const IOS: [&str; 2] = ["auto", "epoll"];
 
 /// A data folder, and the switches of `runtime/disk/planted.rs` beside it.
 struct Site {

@@ -7,7 +7,6 @@ use std::path::Path;
 use libc::{SIGTERM, SIGUSR1};
 use support::node::Node;
 use support::ports::free_port;
-use support::uring;
 use support::wait::until;
 
 use super::{Site, check_types, fill, fill_types, found, redis, settle, stop};
@@ -36,12 +35,12 @@ fn every_item_comes_back_with_other_cores_memory_and_io() {
         fill(&server, 12, 700_000);
         fill_types(&server);
         let first = cas(&server, "ms first 1 c\r\nv\r\n");
-        for (signal, options) in uring::usable([
+        for (signal, options) in [
             (SIGUSR1, ""),
             (SIGTERM, "-t 3 -m 128"),
-            (SIGUSR1, "-t 1 --io streams"),
+            (SIGUSR1, "-t 1 --io epoll"),
             (SIGTERM, "-t 4 --database 2=together,keep"),
-        ]) {
+        ] {
             stop(server, signal);
             server = site.start(&format!("-e memory {options}"));
             assert_eq!((found(&server, 200, 100).len(), found(&server, 12, 700_000).len()), (200, 12), "{options}");

@@ -102,7 +102,7 @@ fn relay(options: &str, variants: &[&str]) -> (u64, u64) {
     let options = format!("--takeover socket --admin_port {} {options}", free_port());
     let mut server = site.start(&options);
     let load = Load::start(site.port);
-    for variant in uring::usable(variants).iter().cycle().take(rounds(variants.len())) {
+    for variant in variants.iter().cycle().take(rounds(variants.len())) {
         load.advance();
         let successor = site.start(&format!("{options} {variant}"));
         assert_eq!(std::mem::replace(&mut server, successor).wait(PATIENCE), Some(0));
@@ -160,7 +160,7 @@ fn a_graceful_stop_under_load_loses_nothing() {
     let site = Site::new();
     let mut server = site.start("-e memory");
     let load = Load::start(site.port);
-    for variant in uring::usable(VARIANTS).iter().cycle().take(rounds(2)) {
+    for variant in VARIANTS.iter().cycle().take(rounds(2)) {
         load.advance();
         stop(server, libc::SIGUSR1);
         server = site.start(&format!("-e memory {variant}"));
@@ -172,7 +172,7 @@ fn a_graceful_stop_under_load_loses_nothing() {
 #[test]
 fn connections_between_two_processes_wait() {
     let site = Site::new();
-    for io in uring::usable(["pump", "epoll", "streams"]) {
+    for io in uring::usable(["pump", "epoll"]) {
         let mut server = site.start(&format!("--takeover socket --drain_delay 600 --io {io}"));
         let mut successor = UnixStream::connect(site.folder.join("socket")).unwrap();
         successor.write_all(b"t").unwrap();

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use support::node::{Node, program};
 use support::process::RunToEnd;
-use support::uring;
 
 use super::namespace::inside;
 use super::{allowed_calls, allowing, filtered};
@@ -16,7 +15,7 @@ use crate::process::output_of;
 
 #[test]
 fn under_the_profile_items_are_kept_and_taken_over() {
-    for keeping in uring::usable(["-e memory", "--durability always", "--durability everysec --io streams"]) {
+    for keeping in ["-e memory", "--durability always", "--durability everysec --io epoll"] {
         let site = Site::new();
         let start = |cores| {
             let mut node = site.command(&format!("{keeping} --data_dir data --takeover socket --cores {cores}"));

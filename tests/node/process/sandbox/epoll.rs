@@ -92,7 +92,7 @@ fn a_core_that_fails_after_the_probe_makes_the_node_fall_back() {
 
 #[test]
 fn a_backend_that_is_named_and_forbidden_is_one_sentence_with_the_remedy() {
-    for io in ["io_uring", "pump", "streams"] {
+    for io in ["io_uring", "pump"] {
         let (code, _, errors) = output_of(as_in_docker(command(free_port(), &["--cores", "1", "--io", io])));
         assert_eq!((code, errors.lines().count()), (Some(2), 1), "{errors}");
         assert!(errors.contains("io_uring is not allowed here") && errors.contains("seccomp"), "{errors}");
@@ -102,12 +102,14 @@ fn a_backend_that_is_named_and_forbidden_is_one_sentence_with_the_remedy() {
 /// systemd's filters kill instead of answering, so `--io epoll` must not even probe.
 #[test]
 fn with_io_epoll_no_call_of_io_uring_is_made() {
-    let site = Site::new();
-    let mut node = site.command("--io epoll --data_dir data --durability always");
-    filtered(&mut node, refusing(IO_URING, libc::SECCOMP_RET_KILL_PROCESS));
-    let server = NodeProcess::spawn(node, site.port);
-    fill(&server, 20, 10);
-    stop(server, libc::SIGTERM);
+    for io in ["epoll", "streams"] {
+        let site = Site::new();
+        let mut node = site.command(&format!("--io {io} --data_dir data --durability always"));
+        filtered(&mut node, refusing(IO_URING, libc::SECCOMP_RET_KILL_PROCESS));
+        let server = NodeProcess::spawn(node, site.port);
+        fill(&server, 20, 10);
+        stop(server, libc::SIGTERM);
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@ use crate::process::{check, output_of};
 /// The profile for containers lets a node start, serve over each backend, and end.
 #[test]
 fn the_profile_for_containers_is_enough() {
-    for engine in uring::usable(["pump", "epoll", "streams"]) {
+    for engine in uring::usable(["pump", "epoll"]) {
         let port = free_port();
         let admin_port = free_port();
         let mut node = command(port, &["--cores", "2", "--memory_size", "64", "--io", engine]);

@@ -6,7 +6,6 @@ use std::collections::HashMap;
 
 use support::node::Node;
 use support::redis::Redis;
-use support::uring;
 
 use super::{connect, start};
 use crate::disk::folder::Site;
@@ -25,7 +24,7 @@ fn next_key(subscriber: &mut Redis) -> String {
 
 #[test]
 fn the_events_of_a_pipeline_keep_its_order() {
-    for options in uring::usable(["--cores 4", "--cores 4 --crossing hop", "--cores 3 --io streams"]) {
+    for options in ["--cores 4", "--cores 4 --crossing hop", "--cores 3 --io epoll"] {
         let server = start(options);
         let (mut subscriber, mut writer) = (listen(&server), connect(&server));
         for _ in 0..20 {

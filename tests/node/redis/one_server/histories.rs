@@ -17,7 +17,6 @@ use std::collections::HashSet;
 use support::node::Node;
 use support::random::Random;
 use support::redis::Redis;
-use support::uring;
 
 use super::{ALWAYS, ALWAYS_ON_FOUR, connect, start, tool};
 use crate::disk::folder::Site;
@@ -328,8 +327,8 @@ fn judge_folder(site: &Site, options: &str, rounds: &[Round]) {
 #[test]
 #[ignore = "slow"]
 fn the_commands_of_all_clients_have_one_order() {
-    let options = ["--cores 4", "--cores 8", "--cores 4 --crossing read", "--cores 3 --crossing hop", "--cores 4 --io streams"];
-    (1..).zip(uring::usable(options)).for_each(|(seed, options)| judge(&start(options), seed));
+    let options = ["--cores 4", "--cores 8", "--cores 4 --crossing read", "--cores 3 --crossing hop", "--cores 4 --io epoll"];
+    (1..).zip(options).for_each(|(seed, options)| judge(&start(options), seed));
 }
 
 #[test]

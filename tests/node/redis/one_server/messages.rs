@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use support::redis::Redis;
-use support::uring;
 
 use super::{connect, start, start_with_shard_ports};
 
@@ -57,7 +56,7 @@ fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
 /// until the pub/sub thread had answered. Cure: only their replies wait.
 #[test]
 fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
-    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll"] {
         let server = start(options);
         let [mut subscriber, mut publisher] = [(); 2].map(|()| connect(&server));
         let each = |verb: &str| (0..100).map(|number| format!("{verb} {number}")).collect::<Vec<_>>().join("; ");
@@ -65,12 +64,11 @@ fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
             subscriber.ask(&each("SUBSCRIBE"));
             assert_eq!(publisher.ask("MULTI; PUBLISH 99 old; EXEC"), "OK; QUEUED; 1");
             subscriber.send(&format!("{}; SUBSCRIBE news", each("UNSUBSCRIBE")));
-            let is_heard = publisher.ask("PUBLISH news done") == "1";
-            assert!(is_heard || options.ends_with("streams"), "{options}");
+            assert_eq!(publisher.ask("PUBLISH news done"), "1", "{options}");
             assert_eq!(subscriber.answer(), "message 99 old");
             (0..100).for_each(|number| assert_eq!(subscriber.answer(), format!("unsubscribe {number} {}", 99 - number)));
             assert_eq!(subscriber.answer(), "subscribe news 1");
-            assert!(!is_heard || subscriber.answer() == "message news done");
+            assert_eq!(subscriber.answer(), "message news done");
             assert_eq!(subscriber.ask("UNSUBSCRIBE; GET k"), "unsubscribe news 0; nil");
         }
     }

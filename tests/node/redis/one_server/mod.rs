@@ -12,7 +12,6 @@ use std::time::{Duration, Instant, SystemTime};
 use pbcache::storage::FileName;
 use support::node::{Client, Node};
 use support::redis::Redis;
-use support::uring;
 use support::wait::until;
 
 use crate::disk::folder::{ALWAYS, Site, array};
@@ -56,7 +55,7 @@ fn keys(count: usize) -> String {
 /// executed as it was parsed. Cure: the keys are staged until the last one is there.
 #[test]
 fn a_command_that_arrives_in_pieces_takes_effect_whole_or_not_at_all() {
-    for options in uring::usable(["--cores 1", "--cores 4", "--cores 2 --io streams"]) {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll"] {
         let server = start(options);
         let mut other = connect(&server);
         for (value, is_ended) in [("a", false), ("b", true), (&"c".repeat(20_000)[..], true)] {
@@ -105,7 +104,7 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
 #[test]
 #[ignore = "slow"]
 fn an_mget_of_a_thousand_keys_sees_one_mset() {
-    for options in uring::usable(["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io streams"]) {
+    for options in ["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io epoll"] {
         let server = start(options);
         let (mut writer, mut reader) = (connect(&server), connect(&server));
         let value = |round: usize| format!("{round:0100}");
@@ -236,20 +235,14 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
 /// had long gone, and then put the element back. Cure: it asks for the client first, while some client's withdrawal is queued.
 #[test]
 fn a_blocked_client_that_has_gone_takes_no_later_element() {
-    // With `--io streams`, a core reads the socket only after the first attempt.
-    for (options, is_killed) in
-        uring::usable([("--cores 4", false), ("--cores 4 --io epoll", false), ("--cores 4 --io streams", true)])
-    {
+    for options in ["--cores 4", "--cores 4 --io epoll"] {
         let server = start(options);
         let [mut runner, mut worker, mut producer] = [(); 3].map(|()| connect(&server));
-        let id = worker.ask("CLIENT ID");
+        assert_eq!(worker.ask("PING"), "PONG");
         runner.send_words(&["EVAL", "while ARGV[1] do end return redis.call('get', ARGV[1])", "0", "k"]);
         std::thread::sleep(Duration::from_millis(200));
         worker.send(&format!("BLPOP{} 0", keys(16)));
         until(|| producer.ask("CLIENT LIST").contains("cmd=blpop"));
-        if is_killed {
-            assert_eq!(producer.ask(&format!("CLIENT KILL ID {id}")), "1");
-        }
         drop(worker);
         until(|| !producer.ask("CLIENT LIST").contains("cmd=blpop"));
         assert_eq!(producer.ask("RPUSH k0 job; EXPIREAT k0 4000000000"), "1; 1");
@@ -645,7 +638,7 @@ fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
 #[test]
 #[ignore = "slow"]
 fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
-    for options in uring::usable(["--cores 1", "--cores 4", "--cores 4 --io streams"]) {
+    for options in ["--cores 1", "--cores 4", "--cores 4 --io epoll"] {
         let server = start(options);
         let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
         let id = listener.ask("CLIENT ID");

@@ -8,7 +8,6 @@ use std::io::{Read, Write};
 
 use support::node::Node;
 use support::random::Random;
-use support::uring;
 
 use super::start;
 use crate::disk::folder::{Site, array};
@@ -71,8 +70,8 @@ fn compare(several: &Node, first_seed: u64) {
 #[test]
 #[ignore = "slow"]
 fn four_cores_answer_a_pipeline_as_one_does() {
-    let ways = ["--crossing borrow", "--crossing read", "--crossing hop", "--io streams"];
-    for (index, way) in uring::usable(ways).into_iter().enumerate() {
+    let ways = ["--crossing borrow", "--crossing read", "--crossing hop", "--io epoll"];
+    for (index, way) in ways.into_iter().enumerate() {
         compare(&start(&format!("--cores 4 {way}")), index as u64 * PIPELINES_COUNT);
     }
 }

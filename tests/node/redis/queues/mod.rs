@@ -5,7 +5,6 @@
 use support::node::Node;
 use support::redis::Redis;
 use support::stories::queues;
-use support::uring;
 use support::wait::until;
 
 mod full;
@@ -13,7 +12,7 @@ mod on_cores;
 
 /// Tells a story to a node of two cores, with each kind of I/O.
 fn with_each_io(options: &[&str], story: impl Fn(&str)) {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         println!("--io {io}");
         let server = Node::start(&[&["--cores", "2", "--io", io], options].concat());
         story(&server.address().to_string());

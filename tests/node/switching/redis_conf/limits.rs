@@ -2,7 +2,6 @@
 
 use support::node::Node;
 use support::redis::{Redis, Value};
-use support::uring;
 use support::wait::until;
 
 use super::Site;
@@ -182,11 +181,11 @@ fn a_queue_that_transactions_made_too_long_survives_a_rolling_restart() {
 #[test]
 fn a_client_too_many_is_told_in_its_protocol() {
     let (of_redis, of_memcached) = ("-ERR max number of clients reached", "ERROR Too many open connections");
-    for (line, usual, other, request) in uring::usable([
+    for (line, usual, other, request) in [
         ("--conn_limit 1", of_memcached, of_redis, "*1\r\n$4\r\nPING\r\n"),
-        ("--conn_limit 1 --io streams", of_memcached, of_redis, "PING\r\n"),
+        ("--conn_limit 1 --io epoll", of_memcached, of_redis, "PING\r\n"),
         ("--maxclients 1 --save ''", of_redis, of_memcached, "version\r\n"),
-    ]) {
+    ] {
         let site = Site::new();
         let server = site.start(line);
         let mut only = site.connect();

@@ -9,7 +9,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use support::mock_upstream::MockUpstream;
 use support::ports::{free_port, is_free};
-use support::uring;
 use support::wait::until;
 
 use crate::admin::api::{expect_as_described, json};
@@ -119,7 +118,7 @@ fn every_way(run: &mut Run, source: &MockUpstream, is_behind: bool) {
 
 #[test]
 fn every_write_through_is_in_the_source_when_it_is_answered() {
-    for io in uring::usable(["auto", "streams"]) {
+    for io in ["auto", "epoll"] {
         let (site, source) = (Site::new(), MockUpstream::start());
         let mut run = site.start(&format!("{} --io {io}", options(&source, "through")));
         every_way(&mut run, &source, false);

@@ -44,12 +44,6 @@ pub(super) fn get(node: &NodeState, _: u8) -> String {
 
 pub(super) fn set(node: &mut NodeState, value: &str) -> Result<(), String> {
     let (limits, shared) = (parse(value)?, &node.cores.shared);
-    let needs_event_loop = |&(class, [hard, soft, _]): &(Class, [u64; 3])| {
-        (class == Class::Normal && hard > 0) || (class != Class::Replica && soft > 0)
-    };
-    if limits.iter().any(needs_event_loop) && !shared.services.has_event_loop() {
-        return Err("with --io streams only the hard limit of pubsub is enforced; give 0 for the others".into());
-    }
     for (class, numbers) in limits {
         match class {
             Class::Normal => shared.services.settings.normal_output.set(numbers),
