@@ -119,12 +119,13 @@ impl Drop for Room {
 }
 
 impl Access {
-    /// The error in place of an answer that has no room.
-    pub fn refusal(self) -> &'static str {
-        match self {
+    /// The errors in place of so many answers that have no room.
+    pub fn refusals(self, count: usize) -> String {
+        let line = match self {
             Self::Read => READ_REFUSAL,
             Self::Write => WRITE_REFUSAL,
-        }
+        };
+        format!("-{line}\r\n").repeat(count)
     }
 }
 

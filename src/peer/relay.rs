@@ -1,7 +1,7 @@
 //! Long answers on their way from a key's node to the client's node, with other frames between their pieces.
 //!
 //! ```text
-//!   pushed   Reply (more) --> Reply (more) --> Reply          up to 1 MiB, and for nodes of protocol 6: collected whole
+//!   pushed   Reply (more) --> Reply (more) --> Reply          up to 1 MiB, under a lock, and for nodes of protocol 6: collected whole
 //!   pulled   Offer -->    <-- Pull    Piece -->    <-- Pull    Last -->        only as fast as the client reads
 //!
 //!   meta of these `Reply` frames:  | step 1 | number of the answer 4 |
@@ -34,6 +34,8 @@ pub(crate) struct Relay {
     pulls_count: usize,
     /// Reviews since the last response, while one is owed.
     silent_s: u32,
+    /// Reviews since the last offer or response.
+    idle_s: u32,
 }
 
 /// Whether a frame is for the relay.
@@ -48,6 +50,11 @@ impl Relay {
         self.is_pushing() || !self.incoming.is_empty()
     }
 
+    /// Whether a pulled answer has moved lately. Its reader may be on another core, which does not tell when it has room for more.
+    pub(crate) fn is_flowing(&self) -> bool {
+        !self.incoming.is_empty() && self.idle_s < 2
+    }
+
     /// Whether it has pieces to send unasked.
     pub(crate) fn is_pushing(&self) -> bool {
         !self.pushed.is_empty()
@@ -59,7 +66,8 @@ impl Relay {
             let Some((id, deferred)) = frame::id_of_last(&frames.bytes[..inset.offset]).zip(inset.body.take_deferred()) else {
                 continue;
             };
-            if can_pull && inset.len() > limits::ANSWER_COPIED_BYTES_MAX && self.offered.len() < ANSWERS_MAX {
+            let is_pulled = can_pull && inset.len() > limits::ANSWER_COPIED_BYTES_MAX && !deferred.is_urgent;
+            if is_pulled && self.offered.len() < ANSWERS_MAX {
                 self.last_number = self.last_number.wrapping_add(1);
                 self.offered.insert(self.last_number, deferred);
                 write((ReplyFlags::NONE, id), &meta(OFFER, self.last_number), b"", stamp, frames);
@@ -121,6 +129,7 @@ impl Relay {
     /// It is neither, or beyond a bound.
     pub(crate) fn handle_response(&mut self, frame: &Frame<'_>, arena: &Arc<Arena>) -> Result<Option<Arc<Body>>, FrameError> {
         let (step, number) = read(frame)?;
+        self.idle_s = 0;
         let is_whole = !ReplyFlags::MORE.is_in(&frame.head);
         let end = match step {
             OFFER if is_whole && self.incoming.len() < 2 * ANSWERS_MAX => {
@@ -171,6 +180,7 @@ impl Relay {
 
     /// Once a second: see `Deferred::review`.
     pub(crate) fn review(&mut self) {
+        self.idle_s = self.idle_s.saturating_add(1);
         self.silent_s += u32::from(self.pulls_count > 0);
         self.pushed.iter_mut().map(|(_, deferred)| deferred).chain(self.offered.values_mut()).for_each(Deferred::review);
     }

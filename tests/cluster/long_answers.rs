@@ -89,6 +89,12 @@ fn expect_hash(client: &mut Client) {
     expect_rest(client);
 }
 
+#[track_caller]
+fn expect_error(client: &mut Client, start: &str) {
+    let line = client.read_line();
+    assert!(line.starts_with(&format!("-{start}")), "{line}");
+}
+
 fn peaks_mib(ring: &Ring) -> [usize; 2] {
     [0, 1].map(|node| ring.node(node).peak_bytes() >> 20)
 }
@@ -141,21 +147,27 @@ fn the_long_reply_of_a_command_on_several_keys_of_one_tag_is_whole() {
     }
 }
 
+/// A key of another node than that of the hash. A core that has all keys of a transaction executes it as on one tag.
+fn key_apart(ring: &Ring) -> String {
+    let mut client = ring.connect(0);
+    let mut owner_of = |key: &str| client.stat(&format!("where {key}"), "served_by");
+    let owner = owner_of("big");
+    (0..).map(|number| format!("apart{number}")).find(|key| owner_of(key) != owner).unwrap()
+}
+
 /// Symptom: a short transaction that read one hash again and again took memory without bound. Cause: a reply in pieces has no bound, and
 /// both nodes made one string of it. Cure: `bound::Room`.
 #[test]
 #[ignore = "slow"]
 fn the_replies_of_a_transaction_on_several_tags_have_a_bound() {
     let (ring, owner, other) = ring_with_hash();
-    let before = peaks_mib(&ring);
-    let long_value = "v".repeat(100_000);
+    let (before, apart, long_value) = (peaks_mib(&ring), key_apart(&ring), "v".repeat(100_000));
     // The transaction thread drives a long request, and a core a short one.
     for (node, value) in [(owner, "v"), (other, "v"), (other, &long_value[..])] {
-        let (mut client, write) = (ring.connect(node), &["SET", "small", value][..]);
+        let (mut client, write) = (ring.connect(node), &["SET", &apart, value][..]);
         begin_transaction(&mut client, &[&[READ_BIG; 40][..], &[write]].concat());
-        (0..40).for_each(|_| assert!(client.read_line().starts_with("-OOM this answer is longer")));
+        (0..40).for_each(|_| expect_error(&mut client, "OOM this answer is longer"));
         assert_eq!(client.read_line(), "+OK");
-        // The room is free again.
         begin_transaction(&mut client, &[READ_BIG, READ_BIG, write]);
         (0..2).for_each(|_| expect_hash(&mut client));
         assert_eq!(client.read_line(), "+OK");
@@ -163,18 +175,46 @@ fn the_replies_of_a_transaction_on_several_tags_have_a_bound() {
     expect_peaks(&ring, before, 300);
 }
 
+/// A ring whose nodes have room for two replies of the hash, and evict nothing for them.
+fn small_ring_with_hash() -> Ring {
+    let ring = Ring::start(2, &["--cores", "2", "--memory_size", "128", "--collection_memory", "50", "-M"]);
+    assert_eq!(ring.connect(0).settled(30), "yes");
+    fill(&mut ring.connect(0), ["HSET", "big"], (BIG_COUNT, BIG_BYTES), true);
+    ring
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_keys_of_a_transaction_share_its_room_until_it_ends() {
+    let ring = small_ring_with_hash();
+    let (apart, mut client) = (key_apart(&ring), ring.connect(0));
+    fill(&mut client, ["HSET", &apart], (BIG_COUNT, BIG_BYTES), true);
+    for _ in 0..3 {
+        begin_transaction(&mut client, &[READ_BIG, READ_BIG, &["HGETALL", &apart]]);
+        let mut is_whole = || match client.read_line() {
+            line if line.starts_with("-OOM this answer is longer") => false,
+            line => {
+                assert_eq!(line, format!("*{}", 2 * BIG_COUNT));
+                expect_rest(&mut client);
+                true
+            }
+        };
+        let outcome = [is_whole(), is_whole(), is_whole()];
+        assert!([[true, true, false], [false, false, true]].contains(&outcome), "{outcome:?}");
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_transaction_that_writes_a_key_has_more_room_for_its_replies() {
-    let ring = Ring::found(&["--cores", "2", "--memory_size", "128", "--collection_memory", "50"]);
-    let mut client = ring.connect(0);
-    fill(&mut client, ["HSET", "big"], (BIG_COUNT, BIG_BYTES), true);
-    let writes: [&[&str]; 2] = [&["PERSIST", "big"], &["INCR", "count"]];
+    let ring = small_ring_with_hash();
+    let (apart, mut client) = (key_apart(&ring), ring.connect(0));
+    let writes: [&[&str]; 2] = [&["PERSIST", "big"], &["INCR", &apart]];
     begin_transaction(&mut client, &[&[READ_BIG; 3][..], &writes].concat());
     (0..3).for_each(|_| expect_hash(&mut client));
     assert_eq!([client.read_line(), client.read_line()], [":0", ":1"]);
     begin_transaction(&mut client, &[&[READ_BIG; 40][..], &writes].concat());
-    (0..41).for_each(|_| assert!(client.read_line().starts_with("-ERR the command was executed, but its answer")));
+    (0..41).for_each(|_| expect_error(&mut client, "ERR the command was executed, but its answer"));
     assert_eq!(client.read_line(), ":2");
 }
 
@@ -241,7 +281,7 @@ fn expect_every_kind(client: &mut Client, count: usize) {
 fn every_kind_of_long_answer_is_whole_and_in_order() {
     let lone = |io| (Ring::found(&["--cores", "2", "--io", io]), 1);
     let ring = (Ring::start(3, &["--cores", "2", "--redundancy", "2", "--max_item_size", "4m"]), 3);
-    for (ring, nodes) in uring::usable(["pump", "streams"]).into_iter().map(lone).chain([ring]) {
+    for (ring, nodes) in uring::usable(["pump", "epoll"]).into_iter().map(lone).chain([ring]) {
         for count in [1500, 5000] {
             let mut client = ring.connect(0);
             for (command, key) in [("RPUSH", "list"), ("SADD", "set"), ("ZADD", "zset"), ("HSET", "hash")] {

@@ -97,10 +97,19 @@ impl Body {
 
     /// Has the answer that it stands for pass through another source.
     pub(crate) fn wrap_deferred(&self, wrap: impl FnOnce(Box<dyn Source>) -> Box<dyn Source>) {
+        self.change_deferred(|deferred| deferred.wrap(wrap));
+    }
+
+    /// Marks the answer that it stands for as one whose reader takes it at once, so that another node need not ask for its pieces.
+    pub(crate) fn hurry(&self) {
+        self.change_deferred(|deferred| deferred.is_urgent = true);
+    }
+
+    fn change_deferred(&self, change: impl FnOnce(&mut Deferred)) {
         if let Some(deferred) = &self.deferred
             && let Some(deferred) = &mut *deferred.lock().unwrap_or_else(PoisonError::into_inner)
         {
-            deferred.wrap(wrap);
+            change(deferred);
         }
     }
 

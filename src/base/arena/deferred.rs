@@ -44,11 +44,19 @@ pub(crate) struct Deferred {
     charge: Charge,
     /// No piece was asked for since the last review.
     is_stalled: bool,
+    /// See `Body::hurry`.
+    pub(crate) is_urgent: bool,
 }
 
 impl Deferred {
     pub(super) fn new(arena: &Arc<Arena>, source: Option<Box<dyn Source>>) -> Self {
-        let mut deferred = Self { source, arena: arena.clone(), charge: Charge::new(Purpose::LongReplies), is_stalled: false };
+        let mut deferred = Self {
+            source,
+            arena: arena.clone(),
+            charge: Charge::new(Purpose::LongReplies),
+            is_stalled: false,
+            is_urgent: false,
+        };
         deferred.charge();
         deferred
     }

@@ -19,7 +19,10 @@
 
 use std::collections::HashMap;
 
+use crate::buffer::Buffer;
 use crate::call::Fault;
+use crate::call::batch;
+use crate::call::bound::Access;
 use crate::cluster::mistakes::planted;
 use crate::cluster::reply::{self, reject, with_command, with_plain_key};
 use crate::cluster::state::operations::OperationId;
@@ -222,6 +225,9 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
         with_command(turn, id, |turn, execute| with_plain_key(&execute.command, |key| version_of(turn, key)))
     };
     let version = if is_kept { version_after(turn).unwrap_or(version) } else { version };
+    if is_kept || matches!(claim, Claim::Hold { .. } | Claim::TryHold { .. }) {
+        hurry_long_reply(turn, id);
+    }
     let Some(op) = turn.op(id) else { return };
     let (hash, key_hash, known_until) = (op.hash, op.key_hash, op.known_until);
     op.write_state().reply.put_in_front(format!(":{version}\r\n").into_bytes());
@@ -234,6 +240,23 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
     let life_ms = life_ms.max((life_ms + turn.cluster.links.extra_ms()).min(KEPT_MS));
     let until = if is_endless { Monotonic::NEVER } else { at + life_ms };
     turn.cluster.holds.insert(key_hash, Hold { token, until, version, known_until, hash, is_kept });
+}
+
+/// Lets a long reply go to the holder without a round trip for its pieces, because the key's lock expires meanwhile. The holder's node
+/// then collects it before it checks its room, so reads that would fit no room are refused here.
+fn hurry_long_reply(turn: &mut Turn<'_>, id: OperationId) {
+    let bytes_max = turn.engine.answer_bytes_max();
+    let Some(body) = turn.op(id).and_then(|op| op.write_state().reply.deferred()) else { return };
+    body.hurry();
+    if body.len() <= bytes_max {
+        return;
+    }
+    let reads_count = with_command(turn, id, |_, execute| {
+        batch::calls(&execute.command.value.joined()).try_fold(0, |count, (call, _)| (!call.writes).then_some(count + 1))
+    });
+    if let Some((count, op)) = reads_count.flatten().zip(turn.op(id)) {
+        op.write_state().reply = Buffer::of(format!("*{count}\r\n{}", Access::Read.refusals(count)).into_bytes());
+    }
 }
 
 /// Releases the lock of a key, if it has this token.

@@ -154,7 +154,7 @@ impl Asker {
         let Some(Terms { replies, access, answers_count_max, .. }) = self.terms else { return };
         replies.kept().room.give_back(access, admitted_bytes);
         let Some(head) = ReplyHead::read(start) else { return };
-        let errors = format!("-{}\r\n", access.refusal()).repeat(head.answers_count.min(answers_count_max));
+        let errors = access.refusals(head.answers_count.min(answers_count_max));
         _ = self.sender.send([&start[..head.answers_at], errors.as_bytes()].concat());
     }
 }

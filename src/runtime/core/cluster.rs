@@ -109,6 +109,11 @@ impl Bridge {
         self.askers.forget(origin);
     }
 
+    /// Whether an asker waits for the pieces of a long reply.
+    pub(in crate::runtime) fn is_collecting(&self) -> bool {
+        self.askers.is_collecting()
+    }
+
     fn socket_of(&mut self, link: LinkId) -> &mut Option<(u32, u32)> {
         let index = link.0 as usize;
         if self.sockets.len() <= index {
@@ -234,7 +239,7 @@ impl Core {
     pub fn has_deadlines(&self) -> bool {
         self.has_unsent_replies()
             || self.has_unconfirmed()
-            || self.bridge.askers.is_collecting()
+            || self.bridge.is_collecting()
             || !self.jobs.is_empty()
             || self.context.shard.engine.has_load_deadlines()
             // A parked core has a turn only once a second.

@@ -93,7 +93,7 @@ impl Engine {
 
     /// See `Keys::answer_bytes_max`.
     #[inline]
-    pub(super) fn answer_bytes_max(&self) -> usize {
+    pub(crate) fn answer_bytes_max(&self) -> usize {
         match self.confinement {
             // Above the bound of the request, so that the request is rolled back as a whole.
             Some(_) => Confinement::ANSWER_BYTES_MAX / 2 * 3,

@@ -27,7 +27,7 @@ use crate::runtime::os::uring::{Mark, Op};
 static TICK: Delay = Delay::new(Duration::from_millis(100));
 /// The tick in a ring, whose deadlines are hundreds of milliseconds away.
 static DEADLINE_TICK: Delay = Delay::new(Duration::from_millis(10));
-/// The tick while rate-limited items are sent to another node, a few per tick.
+/// The tick while rate-limited items are sent to another node, a few per tick, or a long reply comes from one.
 static PACED_TICK: Delay = Delay::new(Duration::from_millis(1));
 /// Ticks without traffic after which the core parks.
 const IDLE_TICKS_BEFORE_PARK: u32 = 2;
@@ -122,10 +122,10 @@ impl Pump {
             return;
         }
         self.ticking = true;
-        let tick = match &self.core.context.shard.cluster {
-            None => &TICK,
-            Some(_) if self.core.is_paced() => &PACED_TICK,
-            Some(_) => &DEADLINE_TICK,
+        let tick = match self.core.context.shard.cluster.is_some() {
+            false => &TICK,
+            true if self.core.is_paced() || self.has_flowing_answers() => &PACED_TICK,
+            true => &DEADLINE_TICK,
         };
         self.driver.tick(Op::Tick, tick);
     }

@@ -171,6 +171,8 @@ pub struct Pump {
     retried_all_at: Monotonic,
     /// Connections whose long reply waits for its next piece from another node.
     starved: Vec<u32>,
+    /// When there last was such a connection.
+    starved_at: Monotonic,
     /// Listeners whose accept has failed for lack of descriptors or memory. The next sweep arms them again.
     resting: Vec<usize>,
     /// Connections to be closed when their output is sent.
@@ -245,6 +247,7 @@ impl Pump {
             ring_waiters: VecDeque::new(),
             retried_all_at: Monotonic::LONG_AGO,
             starved: Vec::new(),
+            starved_at: Monotonic::LONG_AGO,
             resting: Vec::new(),
             closers: Vec::new(),
             dying_sends: Vec::new(),

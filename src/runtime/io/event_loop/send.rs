@@ -208,7 +208,10 @@ impl Pump {
         }
         match backlog.write_piece() {
             None => {}
-            Some((Progress::More, 0)) => return self.starved.push(id),
+            Some((Progress::More, 0)) => {
+                self.starved_at = self.core.context.at;
+                return self.starved.push(id);
+            }
             // The send fails then, and its completion closes the connection.
             Some((Progress::Broken, _)) => sys::shutdown(socket.fd.as_raw_fd()),
             Some((_, bytes)) => self.core.context.shard.counters.bytes_written += bytes as u64,
@@ -276,6 +279,17 @@ impl Pump {
         })
     }
 
+    /// Whether this core is one end of a relay that moves. The other end may be another core, so each polls for its next piece.
+    pub(super) fn has_flowing_answers(&mut self) -> bool {
+        let connections = &mut self.core.connections;
+        let is_flowing = |id: &u32| {
+            connections.get_mut(*id as usize).and_then(|link| link.peer()).is_some_and(|peer| peer.relay.is_flowing())
+        };
+        // The tick is armed while a piece is being sent, before its connection starves again.
+        let was_starved = self.core.context.at < self.starved_at + STARVED_LATELY_MS;
+        was_starved || self.core.bridge.is_collecting() || self.core.bridge.relaying.iter().any(is_flowing)
+    }
+
     /// Whether long replies are being relayed. The core must not park then, because the other end of a relay may be on another
     /// core.
     pub(super) fn has_long_answers(&self) -> bool {
@@ -309,3 +323,6 @@ impl Pump {
         self.core.connections.iter_mut().filter_map(|(_, connection)| connection.peer()).for_each(|peer| peer.relay.review());
     }
 }
+
+/// A connection that has waited for a piece within so many milliseconds will probably wait for the next one.
+const STARVED_LATELY_MS: u64 = 50;
