@@ -195,7 +195,7 @@ impl Buffer {
         self.bodies.clear();
     }
 
-    /// The whole output as one vector, bodies copied in. For tests and for doors that cannot send in parts.
+    /// The whole output as one vector, bodies copied in. For tests and for callers that cannot send in parts.
     pub fn flatten(&self) -> Vec<u8> {
         let mut flat = Vec::with_capacity(self.total_bytes());
         let mut from = 0;

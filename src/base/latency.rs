@@ -1,4 +1,4 @@
-//! How long requests take, by door and kind of operation, from the clock of a core's turns.
+//! How long requests take, by protocol and kind of operation, from the clock of a core's turns.
 //!
 //! ```text
 //!   turn:  clock -> requests are executed: counted by kind -> clock: the turn's length is the time of each of them
@@ -8,7 +8,7 @@
 //! No request reads a clock: a request costs one addition, a turn with requests one reading more. What the kernel does with the answer
 //! afterwards is not in it, nor is what a request waited for in a socket.
 //!
-//! Lives here: doors, kinds of operations, histograms. Not here: who reads the clock (`runtime`), how they are shown (`node::admin`).
+//! Lives here: protocols, kinds of operations, histograms. Not here: who reads the clock (`runtime`), how they are shown (`node::admin`).
 
 use crate::command::Verb;
 
@@ -94,34 +94,34 @@ impl Operation {
     }
 }
 
-/// Doors times operations.
+/// Protocols times operations.
 pub const KINDS: usize = Protocol::ALL.len() * Operation::ALL.len();
 
-/// A door and an operation, as a number below `KINDS`.
+/// A protocol and an operation, as a number below `KINDS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind(u8);
 
 impl Kind {
     /// The kind of a request.
     #[inline]
-    pub fn of(door: Protocol, verb: &Verb) -> Self {
-        Self::new(door, Operation::of(verb))
+    pub fn of(protocol: Protocol, verb: &Verb) -> Self {
+        Self::new(protocol, Operation::of(verb))
     }
 
     #[inline]
-    pub(crate) fn new(door: Protocol, operation: Operation) -> Self {
-        Self((door as usize * Operation::ALL.len() + operation as usize) as u8)
+    pub(crate) fn new(protocol: Protocol, operation: Operation) -> Self {
+        Self((protocol as usize * Operation::ALL.len() + operation as usize) as u8)
     }
 
-    /// The door and the operation.
+    /// The protocol and the operation.
     pub fn parts(self) -> (Protocol, Operation) {
-        let (door, operation) = (usize::from(self.0) / Operation::ALL.len(), usize::from(self.0) % Operation::ALL.len());
-        (Protocol::ALL[door % Protocol::ALL.len()], Operation::ALL[operation])
+        let (protocol, operation) = (usize::from(self.0) / Operation::ALL.len(), usize::from(self.0) % Operation::ALL.len());
+        (Protocol::ALL[protocol % Protocol::ALL.len()], Operation::ALL[operation])
     }
 
     /// All kinds, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = (Protocol, Operation)> {
-        Protocol::ALL.into_iter().flat_map(|door| Operation::ALL.into_iter().map(move |operation| (door, operation)))
+        Protocol::ALL.into_iter().flat_map(|protocol| Operation::ALL.into_iter().map(move |operation| (protocol, operation)))
     }
 }
 
@@ -261,8 +261,9 @@ mod tests {
 
     #[test]
     fn numbers_follow_the_order_of_the_lists() {
-        let (doors, operations) = (Protocol::ALL.map(|door| door as usize), Operation::ALL.map(|operation| operation as usize));
-        assert!(doors.iter().enumerate().all(|(index, &door)| index == door));
+        let (protocols, operations) =
+            (Protocol::ALL.map(|protocol| protocol as usize), Operation::ALL.map(|operation| operation as usize));
+        assert!(protocols.iter().enumerate().all(|(index, &protocol)| index == protocol));
         assert!(operations.iter().enumerate().all(|(index, &operation)| index == operation));
         assert_eq!(Kind::all().count(), KINDS);
         assert!(Kind::all().enumerate().all(|(number, parts)| Kind(number as u8).parts() == parts));

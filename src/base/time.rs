@@ -3,7 +3,7 @@
 //! ```text
 //!   Timestamp    the wall clock: expiry, versions        may jump, means the same on every node
 //!   Monotonic    since this process started: deadlines,  never goes back, means nothing anywhere else
-//!                patience, leases
+//!                timeouts, leases
 //!
 //!   exptime of a client          Expiry of an item (absolute, seconds)
 //!   0                         -> never

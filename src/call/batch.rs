@@ -151,7 +151,7 @@ impl Runner<'_> {
         let start = answer.len();
         let told = self.events.as_ref().map_or(0, |events| events.len());
         let done = with_words(words, call.is_line, |words| {
-            // Commands index their words, and those from another node have passed no door of this one.
+            // Commands index their words, and those from another node have passed no parser of this one.
             if !fits_arity(spec.arity, words.len()) {
                 return Err(Fault::Arity);
             }

@@ -1,7 +1,7 @@
-//! Commands on values with structure, and the words in which doors, types and the engine speak of them.
+//! Commands on values with structure, and the words in which protocols, types and the engine speak of them.
 //!
 //! ```text
-//!   door:   the words of a request --> Call, a `Verb` like others: to the core (and the node) that has the key
+//!   parser: the words of a request --> Call, a `Verb` like others: to the core (and the node) that has the key
 //!   there:  Registry --> Spec::run(Work { keys, answer, .. }, words) --> bytes of the answer
 //!                                    |
 //!                                    +-- Keys: the engine's items, or the copies that a transaction works on

@@ -1,4 +1,4 @@
-//! The door of the cluster: the runtime and the simulator call [`Turn`], one core at one moment.
+//! The entry point of the cluster: the runtime and the simulator call [`Turn`], one core at one moment.
 //!
 //! ```text
 //!   in:   place, submit (client, other core)   handle_request (of a peer)   handle_response, handle_link_* (our links)   tick

@@ -12,7 +12,7 @@ use crate::node::options::Config;
 pub struct Home {
     /// Its id in the ring.
     pub node: String,
-    /// Where it listens: `HOST:PORT`. Empty for a lone node that listens nowhere.
+    /// Where it listens: `HOST:PORT`. Empty for a standalone node that listens nowhere.
     pub address: String,
     /// Its option `note`. `None` if it has none, or could not be asked.
     pub note: Option<String>,

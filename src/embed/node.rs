@@ -59,7 +59,7 @@ impl Node {
         self.running.as_ref()?.address
     }
 
-    /// Ends when the node holds its share of the ring's items, and no member refuses it; at once for a lone node. The founder of a ring
+    /// Ends when the node holds its share of the ring's items, and no member refuses it; at once for a standalone node. The founder of a ring
     /// with copies waits 3 s or for a second member, since it may belong to a ring that runs already.
     ///
     /// Commands work before that. In a rolling restart, wait for it before you stop the next process.

@@ -131,7 +131,7 @@ pub struct Options {
     pub cores: u16,
     /// `-M`: a full engine answers `OutOfMemory` instead of evicting.
     pub eviction_disabled: bool,
-    /// Other nodes hold copies, or may: what a lone node need not keep.
+    /// Other nodes hold copies, or may: what a standalone node need not keep.
     pub replication: Option<Replication>,
 }
 

@@ -229,8 +229,8 @@ pub fn write_off(
     }
     let is_there = |id: &NodeId| id == me || reports.others.iter().any(|(other, report)| other == id && report.is_there);
     let is_first = table.serving().find(|record| is_there(&record.id)).is_some_and(|first| first.id == *me);
-    let patience_ms = if is_first { after_ms } else { after_ms.saturating_add(REMOVAL_SECOND_MS) };
-    let is_gone = |record: &&Record| !is_there(&record.id) && gone_ms(&record.id).is_some_and(|gone_ms| gone_ms >= patience_ms);
+    let timeout_ms = if is_first { after_ms } else { after_ms.saturating_add(REMOVAL_SECOND_MS) };
+    let is_gone = |record: &&Record| !is_there(&record.id) && gone_ms(&record.id).is_some_and(|gone_ms| gone_ms >= timeout_ms);
     let record = table.serving().filter(is_gone).find(|record| !is_only_holder(table, &record.id))?;
     let all_whole = reports.is_whole && reports.all_say(table, me.as_str(), |report| report.shares_view && report.is_whole);
     let written = table.next_written(now_ms);
@@ -651,13 +651,13 @@ mod tests {
     fn a_ring_of_one_joins_another_and_two_rings_do_not() {
         let other = Table::new(crate::membership::table::RingRecord { ring_id: 8, ..ring() });
         let me = NodeId::new("a").unwrap();
-        let lone = table(&[record("a", State::Normal, NOW_MS)]);
-        assert_eq!(adopt(&lone, &me, other.clone()).unwrap().ring().ring_id, 8);
+        let standalone = table(&[record("a", State::Normal, NOW_MS)]);
+        assert_eq!(adopt(&standalone, &me, other.clone()).unwrap().ring().ring_id, 8);
         let two = table(&[record("a", State::Normal, NOW_MS), record("b", State::Normal, NOW_MS)]);
         assert!(matches!(adopt(&two, &me, other.clone()), Err(Refusal::OtherRing { .. })));
         let was_two = table(&[record("a", State::Normal, NOW_MS), record("b", State::Left, NOW_MS)]);
         assert!(adopt(&was_two, &me, other).is_ok());
         let buckets = Table::new(crate::membership::table::RingRecord { buckets: 5, ..ring() });
-        assert!(adopt(&lone, &me, buckets).unwrap_err().to_string().contains("buckets"));
+        assert!(adopt(&standalone, &me, buckets).unwrap_err().to_string().contains("buckets"));
     }
 }

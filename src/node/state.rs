@@ -56,7 +56,7 @@ pub(crate) struct NodeState {
 #[derive(Clone, Copy)]
 struct PlannedFlush {
     at: Timestamp,
-    /// The ring is to be flushed. The engines of a lone node keep the time themselves: only clients that track keys are left to tell.
+    /// The ring is to be flushed. The engines of a standalone node keep the time themselves: only clients that track keys are left to tell.
     is_of_ring: bool,
 }
 

@@ -11,7 +11,7 @@
 //! A turn of the owner: `set_time`; any of `submit`, `handle_*` and `tick`; `flush`; then it takes `outputs`, `poll_save` and `answers`.
 //! An owner that has called `work_in_steps` also takes `poll_job`, and begins the next turn at once while `has_work`.
 //!
-//! Lives here: this door. In reading order: `places`, `client`, `state_machine::request`, `consensus::{leader, thrifty}`,
+//! Lives here: this entry point. In reading order: `places`, `client`, `state_machine::request`, `consensus::{leader, thrifty}`,
 //! `state_machine`, `state_machine::sessions`, `consensus::{group, elections, log, membership, peers, host, wire}`,
 //! `consensus::{compaction, jobs, loading, prefetch, codec, snapshot_transfer, wal}`, `state_machine::memory`, `status`.
 //! Not here: the thread, its sockets and its files (`runtime`).

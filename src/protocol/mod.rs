@@ -68,7 +68,7 @@ pub struct Options {
     pub databases: u8,
     /// The databases that their numbers stand for.
     pub numbers: &'static Databases,
-    /// Commands of Redis clients beyond those that other doors have too.
+    /// Commands of Redis clients beyond those that other protocols have too.
     pub registry: &'static Registry,
     /// `--http` and its relatives; they live as long as the process.
     pub http: &'static http::Rules,
@@ -300,7 +300,7 @@ impl Head {
         bytes
     }
 
-    /// The door that the request came in by.
+    /// The protocol of the request.
     #[inline]
     pub fn door(&self) -> latency::Protocol {
         match self {

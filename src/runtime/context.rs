@@ -46,13 +46,13 @@ pub struct Context {
     pub arena: Arc<Arena>,
     /// The time of this turn.
     pub now: Timestamp,
-    /// The same for deadlines and patience.
+    /// The same for deadlines and timeouts.
     pub at: Monotonic,
     /// The same in nanoseconds, when this turn began.
     pub ns: u64,
     /// How long requests take.
     pub latency: Latency,
-    /// How often each command of Redis clients came: by the numbers of the registry, and behind these those of the door.
+    /// How often each command of Redis clients came: by the numbers of the registry, and after these those of the parser.
     pub commands: Commands,
     /// The last ones that took long.
     pub slow: SlowRequests,
@@ -62,7 +62,7 @@ pub struct Context {
     pub unsampled: u32,
     /// When the last of them was taken.
     pub sampled_ns: u64,
-    /// How to speak with other nodes; `None` on a lone node.
+    /// How to speak with other nodes; `None` on a standalone node.
     pub peer_setup: Option<Arc<PeerSetup>>,
     /// The options of new sessions.
     pub protocol: protocol::Options,
@@ -249,7 +249,7 @@ impl Context {
         }
     }
 
-    /// The number by which a command is counted; one that is too large for those of other doors.
+    /// The number by which a command is counted; one that is too large for those of other protocols.
     #[inline]
     pub fn number_of(&self, verb: &Verb, head: &Head) -> usize {
         Self::number_in(&self.protocol, verb, head)
@@ -270,7 +270,7 @@ impl Context {
         (self.at.ms() / 1000) as u32
     }
 
-    /// This core's part of a ring at this turn; `None` on a lone node.
+    /// This core's part of a ring at this turn; `None` on a standalone node.
     #[inline]
     pub fn turn(&mut self) -> Option<Turn<'_>> {
         self.shard.turn(self.now, self.at)

@@ -43,7 +43,7 @@ pub struct Shard {
     pub observer: Observer,
     /// Which core owns which key.
     pub routes: Routes,
-    /// Its part of a ring of nodes; `None` on a lone node.
+    /// Its part of a ring of nodes; `None` on a standalone node.
     pub cluster: Option<Box<Cluster>>,
 }
 

@@ -187,7 +187,7 @@ async fn make_attempts(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, 
             (_, None) => strategies::key_by_key(&mut attempt, &plan).await,
         };
         attempt.release(|_| true).await;
-        if result != Err(AGAIN) || (number > 1 && nodes.elapsed_ms() > PATIENCE_MS) {
+        if result != Err(AGAIN) || (number > 1 && nodes.elapsed_ms() > TIMEOUT_MS) {
             return result;
         }
     }
@@ -232,4 +232,4 @@ pub(crate) async fn versions_of(nodes: &mut impl Nodes, registry: &Registry, key
 /// Maximum number of attempts at a job. A job is retried when a lock was lost or not granted.
 pub(crate) const ATTEMPTS_MAX: usize = 64;
 /// Time after which a job is no longer retried, in milliseconds: the node's other jobs wait for it.
-pub(crate) const PATIENCE_MS: u64 = 5000;
+pub(crate) const TIMEOUT_MS: u64 = 5000;

@@ -1,7 +1,7 @@
 //! The types that values may have, and the commands on them.
 //!
 //! ```text
-//!   strings  bits  counts (HyperLogLog)       bytes as memcached's doors have them
+//!   strings  bits  counts (HyperLogLog)       bytes as memcached's protocols have them
 //!   hash     list  set    zset  stream        one folder each, over `collection`
 //!   keys                                      what works on a key of any type
 //!   geo      sort                             commands on the types above

@@ -86,7 +86,7 @@ pub enum Encoding {
     /// They are its text in a URI: `%41` is `A` (RFC 3986 section 2.1).
     Percent,
     /// They are its name in the database of Redis clients at this place, 1 to 239: what stands in front of it is told above. Place 0 is what
-    /// all doors share: only names that are stored escaped have this encoding there. From 241 on, they are the base64 text of a name in a
+    /// all protocols share: only names that are stored escaped have this encoding there. From 241 on, they are the base64 text of a name in a
     /// pinned database.
     Database(u8),
 }

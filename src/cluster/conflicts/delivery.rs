@@ -60,9 +60,9 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
     let waiting = losers.queue.range(losers.next..).filter(|(_, passing)| !passing.is_under_way);
     let serials: Vec<u64> = waiting.map(|(&serial, _)| serial).take(PASSED_PER_TICK_MAX).collect();
     losers.next = serials.get(PASSED_PER_TICK_MAX - 1).map_or(0, |last| last + 1);
-    if at >= losers.swept_at + PATIENCE_MS / 10 {
+    if at >= losers.swept_at + TIMEOUT_MS / 10 {
         losers.swept_at = at;
-        let late: Vec<_> = losers.wanted.extract_if(|_, since| at >= *since + PATIENCE_MS).collect();
+        let late: Vec<_> = losers.wanted.extract_if(|_, since| at >= *since + TIMEOUT_MS).collect();
         late.iter().for_each(|((key, _), _)| note_loss(turn, key, Loss::Gone));
     }
     if !serials.is_empty() {
@@ -82,7 +82,7 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
 /// Sends or stores a loser. Returns it if it must stay in the queue.
 fn pass(turn: &mut Turn<'_>, serial: u64, mut passing: Passing) -> Option<Passing> {
     let WaitingLoser::Memory(loser) = &mut passing.loser else { return Some(passing) };
-    let (key, is_late) = (Key::new(&passing.key), turn.at >= passing.since + PATIENCE_MS);
+    let (key, is_late) = (Key::new(&passing.key), turn.at >= passing.since + TIMEOUT_MS);
     let judge = passing.judge.filter(|&judge| !is_late && turn.cluster.view.has(judge) && !lacks_losers(turn, judge));
     let Some(node) = judge.or_else(|| coordinator_of(turn, key.hash).filter(|_| !is_late)) else {
         let is_done = loser.is_empty() || store::add(turn, &key, loser, passing.since);
@@ -177,4 +177,4 @@ const PASSED_PER_TICK_MAX: usize = 256;
 /// The core waits for each read of flash.
 const READS_PER_TICK_MAX: usize = 32;
 /// Time for which a judge waits for a loser, in milliseconds. A loser that no other node has taken by then is stored where it is.
-const PATIENCE_MS: u64 = 60_000;
+const TIMEOUT_MS: u64 = 60_000;

@@ -112,8 +112,8 @@ pub(super) fn serve(
     others: &mut dyn OtherCores,
     output: &mut Buffer,
 ) -> Result<(), FrameError> {
-    let is_patient = turn.is_planted(Mistake::DeadlineIgnored);
-    let from = PeerRequest { deadline: if is_patient { Monotonic::NEVER } else { from.deadline }, ..from };
+    let ignores_deadline = turn.is_planted(Mistake::DeadlineIgnored);
+    let from = PeerRequest { deadline: if ignores_deadline { Monotonic::NEVER } else { from.deadline }, ..from };
     match frame.head.kind {
         Kind::Execute if ExecuteFlags::ABRIDGED.is_in(&frame.head) && !matches!(frame.value, Value::Dropped { .. }) => {
             serve_abridged(turn, from, frame, others, output)

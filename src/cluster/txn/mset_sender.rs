@@ -195,7 +195,7 @@ fn send(turn: &mut Turn<'_>, serial: u32) {
 
 /// Sends the sets that have waited long for their client or for a proposal, before they time out.
 pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
-    let (began, Msets { waiting, open, .. }) = (turn.at.minus_ms(PATIENCE_MS), &mut turn.cluster.msets);
+    let (began, Msets { waiting, open, .. }) = (turn.at.minus_ms(TIMEOUT_MS), &mut turn.cluster.msets);
     let overdue: Vec<u32> = waiting.iter().filter(|(_, mset)| mset.began_at < began).map(|(serial, _)| *serial).collect();
     if !overdue.is_empty() {
         open.retain(|_, serial| overdue.binary_search(serial).is_err());
@@ -208,6 +208,6 @@ const PAIRS_MAX: usize = limits::PEER_OPERATIONS_MAX / 4;
 const VALUE_BYTES_MAX: usize = limits::PEER_OPERATIONS_BYTES_MAX / 2;
 const USUAL_PAIRS_COUNT: usize = 16;
 /// The longest wait of a set for its rank, in milliseconds. The rest of a request's timeout is left for its delivery.
-const PATIENCE_MS: u64 = 2000;
+const TIMEOUT_MS: u64 = 2000;
 
-const _: () = assert!(2 * PATIENCE_MS < limits::PEER_OPERATION_MS_MAX);
+const _: () = assert!(2 * TIMEOUT_MS < limits::PEER_OPERATION_MS_MAX);

@@ -72,7 +72,7 @@ pub(super) struct Rules {
     pub tagged_fence: Version,
     /// The moment of a planned flush.
     pub flush_at: Option<Timestamp>,
-    /// The stamp of the ring's view; `None` on a lone node.
+    /// The stamp of the ring's view; `None` on a standalone node.
     pub view: Option<u32>,
     pub misses: Misses,
 }
@@ -195,7 +195,7 @@ impl Exposed {
         Monotonic::from_ms(self.head.peers_up_until_ms.load(Relaxed))
     }
 
-    /// The stamp of the ring's view that was published last; `None` on a lone node.
+    /// The stamp of the ring's view that was published last; `None` on a standalone node.
     #[inline]
     pub fn view(&self) -> Option<u32> {
         self.head.view.load(Relaxed).checked_sub(1).map(|stamp| stamp as u32)

@@ -65,7 +65,7 @@ struct Waiting {
 struct Progress {
     /// In the journal; 0 unless answers wait for the disk.
     position: u64,
-    /// Among the writes that are copied to other nodes; none on a lone node.
+    /// Among the writes that are copied to other nodes; none on a standalone node.
     version: Version,
 }
 
@@ -140,7 +140,7 @@ impl Engine {
         direct.is_prompt = may_open && !holds_answers && ring.is_none();
     }
 
-    /// The cheap part of `publish`, for a lone node whose answers wait for no disk. Between two commands. A write shows only
+    /// The cheap part of `publish`, for a standalone node whose answers wait for no disk. Between two commands. A write shows only
     /// after its events are sent, because the events of a reader's next write must follow them.
     #[inline]
     pub(crate) fn publish_writes(&mut self) {

@@ -32,7 +32,7 @@ use crate::time::{Expiry, Monotonic, Seconds, Timestamp};
 pub(crate) struct Standpoint {
     pub now: Timestamp,
     pub at: Monotonic,
-    /// The stamp of the view by which this node is the key's first owner; `None` on a lone node.
+    /// The stamp of the view by which this node is the key's first owner; `None` on a standalone node.
     pub view: Option<u32>,
 }
 

@@ -99,7 +99,7 @@ impl Engine {
             return false;
         }
         // With a flash tier, purging a compacted cold segment would evict stubs that have room.
-        if self.drains_count >= PATIENT_DRAINS
+        if self.drains_count >= DRAINS_BEFORE_PURGE
             && let Some(drain) = self.drain.as_mut().filter(|drain| self.flash.is_none() || drain.reason == Reason::Eviction)
         {
             drain.reason = Reason::Purge;
@@ -113,7 +113,7 @@ impl Engine {
     }
 
     /// Returns to normal eviction after memory was freed: used items stay again.
-    pub(super) fn be_patient(&mut self) {
+    pub(super) fn end_purge(&mut self) {
         self.drains_count = 0;
         if let Some(drain) = &mut self.drain
             && drain.reason == Reason::Purge
@@ -522,7 +522,7 @@ const TOMBSTONES_PART: usize = 16;
 /// While one store waits for memory, an item needs one more use to stay after each this many segments.
 const DRAINS_PER_USE: u32 = 2;
 /// Segments that one store may drain normally; further ones are evicted whole, so that memory is freed.
-const PATIENT_DRAINS: u32 = 6;
+const DRAINS_BEFORE_PURGE: u32 = 6;
 /// Long values in a row that may be spared because they were used. Each is spared at most four times.
 const VALUES_PASSED_MAX: usize = 1024;
 /// Records whose index lines are fetched together.

@@ -92,7 +92,7 @@ impl Engine {
             return Err(Fault::Busy);
         }
         let gathered = self.gather(demand, now);
-        self.be_patient();
+        self.end_purge();
         gathered.map_err(Refusal::fault)
     }
 
@@ -187,7 +187,7 @@ impl Engine {
             _ = self.gather(demand, now);
             gathered = Ok(());
         }
-        self.be_patient();
+        self.end_purge();
         match gathered {
             // Other cores evict for this one as long as they can, so each write gets the full timeout.
             Ok(()) if self.hand.is_some() || self.has_flash() => self.waiting_since = Timestamp::default(),

@@ -101,7 +101,7 @@ impl Engine {
 
     pub(in crate::engine) fn readiness_now(&self, is_precious: bool) -> Readiness {
         let Some(flash) = self.flash.as_deref() else { return Readiness::Hindered(Hindrance::DiskFull) };
-        let (lane, patience_ms) = (lane_of(is_precious), if is_precious { HUNG_MS } else { CACHE_PATIENCE_MS });
+        let (lane, timeout_ms) = (lane_of(is_precious), if is_precious { HUNG_MS } else { CACHE_TIMEOUT_MS });
         if is_precious && flash.holdings.is_kept_full() {
             return Readiness::Hindered(Hindrance::DiskFull);
         }
@@ -110,16 +110,16 @@ impl Engine {
             return Readiness::Ready;
         }
         // Without the disk, cleaning frees no region either.
-        if flash.writes.has_failed() || flash.writes.silent_ms > patience_ms || (!has_region && flash.reads.is_hung()) {
+        if flash.writes.has_failed() || flash.writes.silent_ms > timeout_ms || (!has_region && flash.reads.is_hung()) {
             return Readiness::Hindered(Hindrance::DiskSlow);
         }
-        let is_full = !has_region && (flash.holdings.regions.is_exhausted() || flash.writes.starved_ms > patience_ms);
+        let is_full = !has_region && (flash.holdings.regions.is_exhausted() || flash.writes.starved_ms > timeout_ms);
         if is_full { Readiness::Hindered(Hindrance::DiskFull) } else { Readiness::Waiting }
     }
 
     /// Whether a write to a cache may wait for the spill of kept values: no longer than for that of its own.
     pub(in crate::engine) fn spills_kept_promptly(&self) -> bool {
-        let is_prompt = |flash: &Flash| flash.writes.silent_ms.max(flash.writes.starved_ms) <= CACHE_PATIENCE_MS;
+        let is_prompt = |flash: &Flash| flash.writes.silent_ms.max(flash.writes.starved_ms) <= CACHE_TIMEOUT_MS;
         self.flash.as_deref().is_some_and(is_prompt) && !matches!(self.readiness_now(true), Readiness::Hindered(_))
     }
 
@@ -358,7 +358,7 @@ impl Engine {
                 }
             }
             engine.laps.catching_up = None;
-            engine.be_patient();
+            engine.end_purge();
             engine.flash.iter_mut().for_each(|flash| flash.writes.seal_all(engine.now));
             while let Some(flash) = engine.flash.as_deref_mut().filter(|flash| !flash.device.is_stalled())
                 && let Some(ask) = flash.writes.poll(flash.options.is_durable, engine.now)
@@ -375,7 +375,7 @@ fn lane_of(is_precious: bool) -> Lane {
 }
 
 /// A cache evicts instead of waiting longer than this for one write or for a free region, in milliseconds.
-const CACHE_PATIENCE_MS: u64 = 500;
+const CACHE_TIMEOUT_MS: u64 = 500;
 /// Quarters of a shard's memory that the cold queue, the resident queue and the index may take.
 const COLD_QUARTERS: usize = 3;
 /// Stubs are not evicted for memory while they and the index take less than one part in this many of a shard's share.

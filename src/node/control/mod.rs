@@ -63,7 +63,7 @@ impl Cores {
     /// Not generic, because a channel for each type of answer would add 16 KiB to the program.
     fn ask_boxed(&self, question: &mut dyn FnMut() -> BoxedQuestion) -> Vec<BoxedAnswer> {
         let answers: Vec<_> = (0..self.inboxes.len()).map(|core| self.start(core, question())).collect();
-        answers.iter().filter_map(patiently).collect()
+        answers.iter().filter_map(await_answer).collect()
     }
 
     /// Runs `order` on every core. False if one of them did not say that it has.
@@ -85,7 +85,7 @@ impl Cores {
 
     /// Runs `question` on one core.
     pub fn ask_one<T: Send + 'static>(&self, core: usize, question: impl FnOnce(&mut Core) -> T + Send + 'static) -> Option<T> {
-        patiently(&self.start(core, boxed(question))).map(unboxed)
+        await_answer(&self.start(core, boxed(question))).map(unboxed)
     }
 
     /// Runs `question` on one core; the answer comes later.
@@ -117,7 +117,7 @@ pub(in crate::node) fn unboxed<T: 'static>(answer: BoxedAnswer) -> T {
 
 /// The answer, once it comes; `None` if it does not in `ANSWER_WAIT`. Waited for in pieces: where the whole process stands still for
 /// longer than that, it is one piece.
-pub(in crate::node) fn patiently<T>(answer: &Receiver<T>) -> Option<T> {
+pub(in crate::node) fn await_answer<T>(answer: &Receiver<T>) -> Option<T> {
     for _ in 0..ANSWER_WAIT.as_millis() / ANSWER_LOOK.as_millis() {
         match answer.recv_timeout(ANSWER_LOOK) {
             Ok(answer) => return Some(answer),
@@ -143,7 +143,7 @@ impl Memory {
         self.arena.limit_bytes() + self.beside_bytes()
     }
 
-    /// The part that is not for items. It grows when others join a lone node.
+    /// The part that is not for items. It grows when others join a standalone node.
     pub(super) fn beside_bytes(&self) -> usize {
         self.reserve_bytes + self.arena.ceded_bytes()
     }

@@ -107,7 +107,7 @@ pub(in crate::node) fn drain(cores: &Cores) {
         if count < least.0 {
             least = (count, Instant::now());
         }
-        if least.1.elapsed() >= DRAIN_PATIENCE || start.elapsed() >= DRAIN_MAX {
+        if least.1.elapsed() >= DRAIN_TIMEOUT || start.elapsed() >= DRAIN_MAX {
             return log::warn!(
                 "this node stops with {count} writes that their upstream lacks; its log or the other owners keep them"
             );
@@ -131,6 +131,6 @@ pub(in crate::node) fn after_all(cores: &Cores, receipts: Vec<(usize, Receipt)>,
 }
 
 /// Timeouts of a stopping node: for the count of unsaved writes to fall, and for the whole wait.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 const DRAIN_LOOK: Duration = Duration::from_millis(10);

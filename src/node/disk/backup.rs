@@ -39,7 +39,7 @@ use super::state::{self, Generation, ORDERED_FOLDER, State};
 use super::voter::{self, Owner};
 use super::{Fsync, Persistence, STOPPING, snapshots};
 use crate::disk::{End, FORMAT, FileName, Log};
-use crate::node::control::{Cores, patiently};
+use crate::node::control::{Cores, await_answer};
 use crate::node::ring::{self, members};
 use crate::node::start::start_thread;
 
@@ -214,7 +214,7 @@ fn cut_logs(cores: &Cores) -> Result<(), String> {
             core.end_copy_here();
         }
     });
-    let is_cut = cores.inboxes.iter().all(|_| patiently(&signs).is_some());
+    let is_cut = cores.inboxes.iter().all(|_| await_answer(&signs).is_some());
     is_cut.then_some(()).ok_or_else(|| "a script or a core keeps the node busy; try again.".into())
 }
 

@@ -250,7 +250,7 @@ pub(super) fn check_new(path: &Path, config: &Config) -> Result<(), String> {
     fs::write(&probe, "").and_then(|()| fs::remove_file(&probe)).map_err(|error| unwritable(path, &error))
 }
 
-/// Whether the folder is that of a lone node which is named after its machine's address, and only this address has changed: containers get
+/// Whether the folder is that of a standalone node which is named after its machine's address, and only this address has changed: containers get
 /// a new one at each start. With Redis' defaults any address may change, because Redis' files belong to none.
 pub(super) fn has_moved(path: &Path, state: &State, node: &str, config: &Config) -> bool {
     let options = &config.options;
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lone_node_without_a_name_follows_the_address_of_its_machine() {
+    fn only_a_standalone_node_without_a_name_follows_the_address_of_its_machine() {
         let path = std::env::temp_dir().join(format!("pbcache-moved-{}", std::process::id()));
         let config = |line: &str| Config::parse(line.split(' ').map(String::from), 1).unwrap();
         let options = |line: &str| config(line).options;

@@ -412,15 +412,15 @@ pub(super) fn on_disks(keeper: &Keeper, task: impl FnOnce(&mut Disk, &mut Shard)
 }
 
 /// Returns when every core has synced all writes that it took before the call.
-pub fn sync_cores(cores: &Cores, patience: Duration) -> Result<(), String> {
-    let (count, deadline) = (cores.inboxes.len(), Instant::now() + patience);
+pub fn sync_cores(cores: &Cores, timeout: Duration) -> Result<(), String> {
+    let (count, deadline) = (cores.inboxes.len(), Instant::now() + timeout);
     let (sender, results) = bounded(count);
     let sync = move |core: &mut Core| core.when_synced(move |is_synced| _ = sender.send(is_synced));
     (0..count).for_each(|core| cores.send(core, ToCore::Run(Box::new(sync.clone()))));
     (0..count).try_for_each(|_| match results.recv_deadline(deadline) {
         Ok(true) => Ok(()),
         Ok(false) => Err("the log is off or has failed; see INFO persistence".into()),
-        Err(_) => Err(format!("the disk has not synced within {} s; ask again", patience.as_secs())),
+        Err(_) => Err(format!("the disk has not synced within {} s; ask again", timeout.as_secs())),
     })
 }
 

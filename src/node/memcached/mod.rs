@@ -213,7 +213,7 @@ fn ring_status(node: &NodeState, group: &str, request: &ControlRequest) -> Respo
     }
 }
 
-/// `stats ring | peers | handoff [wait [SECONDS]] | where KEY`; on a lone node there is little to tell.
+/// `stats ring | peers | handoff [wait [SECONDS]] | where KEY`; on a standalone node there is little to tell.
 fn ring_stats(node: &NodeState, group: &str, rest: &[u8]) -> Response {
     if group == "transfer" {
         // The ring is an explicit list, or none: it never changes.

@@ -425,7 +425,7 @@ pub fn metadump_line(key: &[u8], item: &crate::command::Item<'_>, now_s: u32, ou
     output.extend_from_slice(rest.as_bytes());
 }
 
-/// Whether a key is a word of a line as it is. Those of other doors may be empty, long, or of any bytes.
+/// Whether a key is a word of a line as it is. Those of other protocols may be empty, long, or of any bytes.
 fn is_word(key: &[u8]) -> bool {
     (1..=limits::KEY_BYTES_MAX).contains(&key.len()) && !key.iter().any(|byte| matches!(byte, 0 | b' ' | b'\r' | b'\n'))
 }

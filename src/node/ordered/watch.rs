@@ -30,7 +30,7 @@ impl Watch {
             return Ok(None);
         }
         // So the first client finds figures.
-        ordered::look(cores, published, FIRST_PATIENCE);
+        ordered::look(cores, published, FIRST_TIMEOUT);
         let ((stop, stopped), cores, published) = (bounded(0), cores.clone(), published.clone());
         let run = move || {
             let mut logged = Logged::default();
@@ -56,7 +56,7 @@ impl Watch {
 }
 
 fn look(cores: &Cores, published: &RingState, logged: &mut Logged) {
-    match ordered::look(cores, published, ordered::LOOK_PATIENCE) {
+    match ordered::look(cores, published, ordered::LOOK_TIMEOUT) {
         Some(status) => {
             let leaderless_count = published.health().leaderless_count();
             logged.review(&status, leaderless_count);
@@ -102,7 +102,7 @@ impl Logged {
 /// The pause between two looks.
 const LOOK: Duration = Duration::from_millis(200);
 /// Longest wait of a start for the first look.
-const FIRST_PATIENCE: Duration = Duration::from_secs(30);
+const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Looks between two roll calls of a node that has never seen a leader.
 const LOOKS_A_CALL: u64 = 5;
 /// Looks between two lines about groups without a leader: five minutes.

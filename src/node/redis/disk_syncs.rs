@@ -98,7 +98,7 @@ fn start(keyspace: Keyspace) -> Result<Sender<Waiter>, StartError> {
     start_thread("pbcache-sync", move || {
         let mut connections = HashMap::new();
         for () in begun {
-            _ = end.send(sync_cores(&keyspace.cores, PATIENCE).and_then(|()| sync_members(&keyspace, &mut connections)));
+            _ = end.send(sync_cores(&keyspace.cores, TIMEOUT).and_then(|()| sync_members(&keyspace, &mut connections)));
         }
     })?;
     start_thread("pbcache-waitaof", move || serve(&cores, &waiters, &begin, &ended))?;
@@ -160,6 +160,6 @@ fn sync_members(keyspace: &Keyspace, connections: &mut HashMap<String, Option<Co
 }
 
 /// Timeout for a sync of this node's disk.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The reply when no disk is known to have the writes.
 const NOWHERE: &str = "*2\r\n:0\r\n:0\r\n";

@@ -1,5 +1,5 @@
 //! Commands that the control thread checks and the thread of transactions carries out: MOVE, COPY, SWAPDB, CLIENT PAUSE and UNBLOCK,
-//! and on a lone node those about all keys.
+//! and on a standalone node those about all keys.
 //!
 //! ```text
 //!   control thread --order--> the client's core --its news, then the order--> thread of transactions --answer--> core

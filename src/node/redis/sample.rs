@@ -20,7 +20,7 @@ use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};
 use crate::limits::{SAMPLE_COUNT_MAX, STARVED_MS_MAX};
-use crate::node::control::{Cores, Response, patiently};
+use crate::node::control::{Cores, Response, await_answer};
 use crate::node::start::start_thread;
 use crate::node::state::NodeState;
 use crate::resp::Reader;
@@ -122,7 +122,7 @@ impl Sample {
         let name = KeyName { database, name: words[1].as_slice().into() };
         let core = usize::from(self.routes.core_of(name.routing_hash()).0);
         if !self.is_alone {
-            return patiently(&ring::send(&self.cores, core, &name, call, framed)).unwrap_or_default();
+            return await_answer(&ring::send(&self.cores, core, &name, call, framed)).unwrap_or_default();
         }
         let question = move |core: &mut Core| {
             let (key, now) = (Key::named(&name.name, name.database)?, core.context.now);

@@ -172,7 +172,7 @@ pub(super) fn watch_batch(cores: &Cores, registry: &Registry, routes: &Routes, b
     }
 }
 
-/// Closes a client that hears of prefixes, if its lone node has become part of a ring: it would wait in vain.
+/// Closes a client that hears of prefixes, if its standalone node has become part of a ring: it would wait in vain.
 fn close_in_ring(core: &mut Core, reader: Reader) {
     if core.context.shard.cluster.is_some() && core.connection_of(reader).is_some() {
         core.dismiss(reader.1);

@@ -89,7 +89,7 @@ pub(super) fn first_table(
     let own = saved.as_ref().map(|saved| &saved.table).filter(|table| ring.expected_count.is_none() || !has_left(table));
     let joined = match (own, ring.expected_count) {
         // A ring of one that was told to join another one has nothing to lose.
-        (Some(own), _) if !is_lone(own, me) => Some(own.clone()),
+        (Some(own), _) if !is_standalone(own, me) => Some(own.clone()),
         _ if seeds.is_empty() => None,
         (_, None) => Some(adopted(own, me, table_of_seeds(options, address, listed, client)?)?),
         (_, Some(expected_count)) => {
@@ -206,7 +206,7 @@ pub(in crate::node) fn redundancy_ahead(options: &Options, security: Security) -
         return Ok(None);
     }
     let saved = options.data_dir.as_deref().map(members::read_file).transpose()?.flatten();
-    let table = match saved.filter(|saved| !is_lone(&saved.table, &saved.id)) {
+    let table = match saved.filter(|saved| !is_standalone(&saved.table, &saved.id)) {
         Some(saved) => Some(saved.table),
         None => ask_once(&options.joins, options, "", &RpcClient::before_start(options, security, rpc::PATIENCE)?).ok(),
     };
@@ -232,7 +232,7 @@ pub(super) fn table_ahead(config: &Config, security: Security) -> Result<Option<
     client.caller.identity.id = me.to_string();
     let saved = options.data_dir.as_deref().map(members::read_file).transpose()?.flatten();
     saved.iter().try_for_each(|saved| check_file(options, &me, saved))?;
-    let table = match saved.filter(|saved| !is_lone(&saved.table, &me)) {
+    let table = match saved.filter(|saved| !is_standalone(&saved.table, &me)) {
         Some(saved) => Some(saved.table),
         None if options.joins.is_empty() => None,
         None if listed.is_empty() && config.ring.expected_count.is_none() => {
@@ -255,7 +255,7 @@ pub(super) fn remember_settings(config: &Config, table: &Table) {
     }
 }
 
-fn is_lone(table: &Table, me: &NodeId) -> bool {
+fn is_standalone(table: &Table, me: &NodeId) -> bool {
     table.records().all(|record| record.id == *me || record.state.is_terminal())
 }
 

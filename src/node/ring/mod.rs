@@ -47,7 +47,7 @@ use crate::cluster::links::LinkState;
 use crate::cluster::near_cache::subscriber;
 use crate::cluster::{Cluster, Turn};
 use crate::limits;
-use crate::node::control::{Cores, patiently};
+use crate::node::control::{Cores, await_answer};
 use crate::runtime::core::Core;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -63,7 +63,7 @@ pub fn flush(cores: &Cores) -> bool {
             turn.flush_ring(origin, least);
         }
     });
-    let bytes: Vec<u8> = patiently(&receiver).unwrap_or_default();
+    let bytes: Vec<u8> = await_answer(&receiver).unwrap_or_default();
     let Some(fence) = bytes.first_chunk::<8>().map(|bytes| Version::from_bits(u64::from_le_bytes(*bytes))) else {
         return false;
     };

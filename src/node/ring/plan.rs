@@ -94,7 +94,7 @@ impl RingPlan {
     }
 }
 
-/// The ring that the options describe; `None` for a lone node. Warns of what may be meant otherwise.
+/// The ring that the options describe; `None` for a standalone node. Warns of what may be meant otherwise.
 ///
 /// # Errors
 /// It cannot be told which of the nodes this is, the nodes contradict each other, or the secret cannot be read.

@@ -236,7 +236,7 @@ impl Last {
     pub(super) fn get(&self, client: &RpcClient, others: &[(String, String)]) -> Vec<NodeFigures> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if last.0.is_none_or(|at| at.elapsed() >= KEPT) {
-            let told = ask_now(&client.with_patience(PATIENCE), others);
+            let told = ask_now(&client.with_timeout(PATIENCE), others);
             *last = (Some(Instant::now()), told);
         }
         last.1.clone()

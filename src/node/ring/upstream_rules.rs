@@ -45,7 +45,7 @@ pub(super) fn differing(
 ) -> Vec<String> {
     let asked: Vec<_> = others.iter().filter(|(id, _)| answered.iter().any(|node| node.id == *id)).collect();
     let own = digest(cores);
-    let client = client.with_patience(PATIENCE);
+    let client = client.with_timeout(PATIENCE);
     let mut folders = cores.shared.services.upstreams.reports();
     folders.retain(|report| report.mark.is_some());
     let differing = at_once(&asked, |(id, address)| {
@@ -75,7 +75,7 @@ pub(in crate::node) fn check_folders(
     let mut empty = upstreams.reports();
     empty.retain(|report| report.mark.as_ref().is_some_and(|mark| mark.was_empty));
     let Some(RingPlan { view: Some(view), .. }) = plan.filter(|_| !empty.is_empty()) else { return Ok(()) };
-    let client = RpcClient::before_start(options, security, START_PATIENCE)?;
+    let client = RpcClient::before_start(options, security, START_TIMEOUT)?;
     let replies = client.call_all(rpc::other_addresses(view).take(ASKED_MAX), Request::FolderMarks);
     let told: Vec<String> = replies.into_iter().flatten().filter_map(PeerReply::text).collect();
     for report in &empty {
@@ -104,4 +104,4 @@ fn line_start(report: &Report) -> String {
 /// Members that a starting node asks.
 const ASKED_MAX: usize = 8;
 /// A busy member should be heard, but nodes that start together wait this long for each other.
-const START_PATIENCE: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(3);

@@ -24,7 +24,7 @@ pub(super) fn differing(
     let asked: Vec<_> =
         others.iter().filter(|(id, _)| client.caller.key.is_some() && answered.iter().any(|node| node.id == *id)).collect();
     let own = digest(cores);
-    let replies = client.with_patience(PATIENCE).call_all(asked.iter().map(|(_, address)| address), Request::UsersDigest);
+    let replies = client.with_timeout(PATIENCE).call_all(asked.iter().map(|(_, address)| address), Request::UsersDigest);
     let differ = replies.into_iter().map(|reply| match reply {
         Ok(PeerReply::Text(digest)) => digest != own,
         // A node that does not know this request requires no passwords.

@@ -157,7 +157,7 @@ pub fn allow_links(cores: u16, connections: u32, others_count: usize) {
     }
 }
 
-/// Descriptors that a lone node needs.
+/// Descriptors that a standalone node needs.
 pub(crate) fn files_count(cores: u16, connections: u32) -> u64 {
     u64::from(connections) + u64::from(cores) * FILES_PER_CORE + FILES_BESIDE
 }

@@ -450,8 +450,8 @@ pub fn stats(facts: &Facts) -> StatsFacts {
     let mut kinds = vec![Histogram::default(); latency::KINDS];
     snapshots.iter().for_each(|core| kinds.iter_mut().zip(&core.kinds).for_each(|(total, kind)| total.merge(kind)));
     let told = latency::Kind::all().zip(&kinds).filter(|(_, histogram)| histogram.count() > 0);
-    let latency = |((door, operation), histogram): ((latency::Protocol, latency::Operation), &Histogram)| LatencyNow {
-        door: door.name(),
+    let latency = |((protocol, operation), histogram): ((latency::Protocol, latency::Operation), &Histogram)| LatencyNow {
+        door: protocol.name(),
         operation: operation.name(),
         count: histogram.count(),
         mean_s: histogram.sum_ns as f64 / 1e9 / histogram.count() as f64,

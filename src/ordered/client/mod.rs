@@ -135,7 +135,7 @@ impl Outstanding {
     }
 
     pub fn push(&mut self, group: u8, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
-        let (purpose, deadline) = (Purpose::Client, at + PATIENCE_MS);
+        let (purpose, deadline) = (Purpose::Client, at + TIMEOUT_MS);
         self.enqueue(group, Asked { client, purpose, body: body.into(), is_hasty, deadline, was_sent: false });
     }
 
@@ -239,7 +239,7 @@ impl Outstanding {
         for (client, group, purpose, body) in std::mem::take(&mut self.answers.outbox.requests) {
             self.enqueue(
                 group,
-                Asked { client, purpose, body, is_hasty: false, deadline: host.at + PATIENCE_MS, was_sent: false },
+                Asked { client, purpose, body, is_hasty: false, deadline: host.at + TIMEOUT_MS, was_sent: false },
             );
         }
         for group in groups_in(std::mem::take(&mut self.unsent)) {
@@ -296,7 +296,7 @@ impl Outstanding {
 }
 
 /// The timeout of a request that waits for a quorum, in milliseconds.
-const PATIENCE_MS: u64 = 5000;
+const TIMEOUT_MS: u64 = 5000;
 /// Requests are sent again when the leader has not replied for this long, in milliseconds.
 const REPEAT_MS: u64 = 1000;
 /// The limit on unanswered bodies in flight to one group's leader, in bytes. Heartbeats share the link with them.

@@ -126,7 +126,7 @@ impl Leading {
     /// then end.
     pub fn is_stuck(&mut self, applied: u64, last_index: u64) -> bool {
         self.stuck = (applied, if applied == self.stuck.0 && applied < last_index { self.stuck.1 + 1 } else { 0 });
-        self.stuck.1 > PATIENCE_MS / TICK_MS
+        self.stuck.1 > TIMEOUT_MS / TICK_MS
     }
 
     pub fn has_waiting(&self) -> bool {
@@ -185,7 +185,7 @@ impl Leading {
 }
 
 /// The timeout for the commit of an entry, in milliseconds.
-const PATIENCE_MS: u64 = 3000;
+const TIMEOUT_MS: u64 = 3000;
 /// An entry of this many bytes is proposed without waiting for the previous one.
 const ENTRY_BYTES: usize = 256 << 10;
 /// The limit on the replies kept for one origin, in bytes. Beyond it, the origin's requests wait until it has received some.

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and 1.0 on the port of all doors: a path is a key, a body is its value.
+//! HTTP/1.1 and 1.0 on the port of all protocols: a path is a key, a body is its value.
 //!
 //! ```text
 //!   PUT /key?ttl=60 HTTP/1.1\r\nHost: cache:11211\r\nContent-Length: 5\r\n\r\nhello

@@ -416,7 +416,7 @@ fn error_line(error: Error) -> &'static str {
     }
 }
 
-/// A line that is an error. Those of other doors have no code.
+/// A line that is an error. Those of other protocols have no code.
 fn put_error(line: &str, output: &mut Buffer) {
     let code = line.split(' ').next().unwrap_or("");
     let has_code = !code.is_empty() && !OTHER_CODES.contains(&code) && code.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -469,5 +469,5 @@ pub fn put_map(head: Head, pairs: usize, output: &mut Buffer) {
 pub(super) const LINE_END: &[u8] = b"\r\n";
 /// How much of what it does not know Redis shows.
 const SHOWN_BYTES_MAX: usize = 128;
-/// First words of errors of other doors, which clients of this one would take for codes.
+/// First words of errors of other protocols, which clients of this one would take for codes.
 const OTHER_CODES: [&str; 2] = ["ERROR", "RESET"];

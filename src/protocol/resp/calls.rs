@@ -7,7 +7,7 @@
 //!
 //! A long request comes in many pieces: where the last look at it ended is remembered, so that every byte is looked at once.
 //!
-//! Lives here: from a request to a [`Call`]. Not here: what it does (`types`), commands that another door has as well (`commands`).
+//! Lives here: from a request to a [`Call`]. Not here: what it does (`types`), commands that another protocol has as well (`commands`).
 
 use arrayvec::ArrayVec;
 

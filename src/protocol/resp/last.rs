@@ -5,7 +5,7 @@
 use super::table::ROWS;
 use crate::call::Registry;
 
-/// A number of the registry, or a place in the door's table from `FIRST_ROW` on.
+/// A number of the registry, or a place in the parser's table from `FIRST_ROW` on.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::protocol) struct LastCommand(u16);
 
@@ -13,7 +13,7 @@ impl LastCommand {
     /// Before the first command.
     pub const NONE: Self = Self(u16::MAX);
 
-    /// The command at this place of the door's table.
+    /// The command at this place of the parser's table.
     #[inline]
     pub fn row(place: u32) -> Self {
         Self(FIRST_ROW + place as u16)

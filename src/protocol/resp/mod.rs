@@ -1,4 +1,4 @@
-//! RESP, the protocol of Redis and Valkey: a door for their clients, over the same items.
+//! RESP, the protocol of Redis and Valkey: their clients share the items of the other protocols.
 //!
 //! ```text
 //!   *3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhello\r\n      one step over a whole request

@@ -25,23 +25,24 @@ pub(crate) enum Preview<'a> {
 }
 
 /// Looks at the front of the input, which is not empty. A client that has not logged in may send only short requests.
-pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: bool) -> Preview<'a> {
+pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_unauthenticated: bool) -> Preview<'a> {
     let State::Resp(conversation @ Conversation { stage: Stage::Start | Stage::Call(_), .. }) = session.state else {
         return Preview::Nothing;
     };
     forget(session);
-    let bounded = if is_stranger { bound_stranger(input) } else { Ok(()) };
+    let bounded = if is_unauthenticated { bound_unauthenticated(input) } else { Ok(()) };
     let found = bounded.and_then(|()| read(input)).and_then(|named| {
         let Some((name, front)) = named else { return Ok(Preview::Nothing) };
-        let end = if front.line_end > 0 { front.line_end } else { scan(session, conversation, name, &front, is_stranger)? };
+        let end =
+            if front.line_end > 0 { front.line_end } else { scan(session, conversation, name, &front, is_unauthenticated)? };
         let (words, count) = (&input[front.name_at..end], front.count as usize + 1);
         Ok(Preview::Request { words, is_line: front.line_end > 0, count })
     });
     found.unwrap_or_else(|stop| {
-        let bytes_max = if is_stranger { INPUT_SHORT_BYTES } else { call_bytes_max(session.options.item_bytes_max) };
+        let bytes_max = if is_unauthenticated { INPUT_SHORT_BYTES } else { call_bytes_max(session.options.item_bytes_max) };
         Preview::Step(match stop {
             Stop::Incomplete(needed) if needed > bytes_max => broken(conversation, Stop::Broken(Fault::Long, input.len())),
-            stop @ Stop::Line(STRANGER_WORDS | STRANGER_BYTES, _) => {
+            stop @ Stop::Line(UNAUTHENTICATED_WORDS | UNAUTHENTICATED_BYTES, _) => {
                 let mut step = broken(conversation, stop);
                 if let Step::Reply { close, .. } = &mut step {
                     *close = true;
@@ -53,13 +54,13 @@ pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: b
     })
 }
 
-/// Refuses a stranger's request by its first two headers, before anything behind them is waited for.
-fn bound_stranger(input: &[u8]) -> Result<(), Stop> {
+/// Refuses an unauthenticated client's request by its first two headers, before anything behind them is waited for.
+fn bound_unauthenticated(input: &[u8]) -> Result<(), Stop> {
     let is_long = |at| matches!(wire::bulk(input, at), Bulk::Known(_, length) if length > RESP_ARGUMENT_BYTES_MAX);
     match wire::header(input, 0) {
         _ if input[0] != b'*' => Ok(()),
-        Header::Number(words, _) if words > STRANGER_WORDS_MAX => Err(Stop::Line(STRANGER_WORDS, input.len())),
-        Header::Number(1.., name_at) if is_long(name_at) => Err(Stop::Line(STRANGER_BYTES, input.len())),
+        Header::Number(words, _) if words > UNAUTHENTICATED_WORDS_MAX => Err(Stop::Line(UNAUTHENTICATED_WORDS, input.len())),
+        Header::Number(1.., name_at) if is_long(name_at) => Err(Stop::Line(UNAUTHENTICATED_BYTES, input.len())),
         _ => Ok(()),
     }
 }
@@ -79,7 +80,7 @@ fn scan(
     conversation: Conversation,
     name: &[u8],
     front: &Front<'_>,
-    is_stranger: bool,
+    is_unauthenticated: bool,
 ) -> Result<usize, Stop> {
     let mut scanned = match conversation.stage {
         Stage::Call(scanned) => scanned,
@@ -89,8 +90,8 @@ fn scan(
     while scanned.left > 0 {
         let needed = match wire::bulk(front.input, scanned.at as usize) {
             Bulk::Wrong(fault, behind) => return Err(Stop::Broken(fault, behind)),
-            Bulk::Known(_, length) if is_stranger && length > RESP_ARGUMENT_BYTES_MAX => {
-                return Err(Stop::Line(STRANGER_BYTES, front.input.len()));
+            Bulk::Known(_, length) if is_unauthenticated && length > RESP_ARGUMENT_BYTES_MAX => {
+                return Err(Stop::Line(UNAUTHENTICATED_BYTES, front.input.len()));
             }
             Bulk::Known(_, length) if length > INLINE_VALUE_BYTES_MAX && scanned.left == 1 && ends_with_value() => break,
             Bulk::Known(start, length) if start + length + 2 <= front.input.len() => {
@@ -164,6 +165,6 @@ pub(crate) fn forget(session: &mut Session) {
 }
 
 /// Words of a request of a client that has not logged in, as in Redis.
-const STRANGER_WORDS_MAX: i64 = 10;
-const STRANGER_WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
-const STRANGER_BYTES: &str = "ERR Protocol error: unauthenticated bulk length";
+const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
+const UNAUTHENTICATED_WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
+const UNAUTHENTICATED_BYTES: &str = "ERR Protocol error: unauthenticated bulk length";

@@ -411,7 +411,7 @@ fn wait_for_load(
     Some(Outcome::Done)
 }
 
-/// Executes a command on several keys of a lone node, one of which may have an upstream. It stands in no key's queue, so it waits here for the requests before
+/// Executes a command on several keys of a standalone node, one of which may have an upstream. It stands in no key's queue, so it waits here for the requests before
 /// it, which may stand in one. At the other core it would hold up all clients of this one. Others of its kind need no such wait.
 #[cold]
 fn execute_wide(
@@ -430,7 +430,7 @@ fn execute_wide(
     outcome
 }
 
-/// Whether a long job of a lone node is still to run. Its copy of the key must have what this connection has written before.
+/// Whether a long job of a standalone node is still to run. Its copy of the key must have what this connection has written before.
 #[cold]
 fn waits_for_job(client: &ClientState, requester: &Requester<'_>, command: &Command<'_>, context: &Context) -> bool {
     let connection = u64::from(context.shard.id.0) << 32 | u64::from(requester.id);

@@ -58,11 +58,11 @@ pub(super) fn is_overdue(client: &ClientState, second: u32) -> bool {
         None if client.session.awaits_value(&client.input.bytes) => client.input.needed,
         None => client.http.swallowed_bytes,
     };
-    let patience_s = match client.http.midway {
+    let timeout_s = match client.http.midway {
         true => limits::HTTP_REQUEST_S_MAX.saturating_add((body_bytes / limits::HTTP_BODY_BYTES_PER_S) as u32),
         false => limits::HTTP_IDLE_S_MAX,
     };
-    second > client.http.since_s.saturating_add(patience_s)
+    second > client.http.since_s.saturating_add(timeout_s)
 }
 
 /// Ends the conversation with an HTTP client that is overdue: with words, if it is in the middle of a request.

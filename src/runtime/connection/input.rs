@@ -1,6 +1,6 @@
 //! The input side of a conversation: unparsed bytes, and whether more are wanted.
 //!
-//! Long input counts against the bytes that a core may hold for all its connections. That of strangers, who have not logged in, has a
+//! Long input counts against the bytes that a core may hold for all its connections. That of unauthenticated clients has a
 //! budget of its own, so that they cannot crowd out users.
 //!
 //! Lives here: the state that clients and nodes have in common, and that count. Not here: which request is refused (`parse`).
@@ -18,7 +18,7 @@ pub(super) struct Input {
     pub bytes: Vec<u8>,
     /// Least length of `bytes` with which another step can be made.
     pub needed: usize,
-    /// This conversation's share of `Context::held_bytes`, or of the strangers' budget.
+    /// This conversation's share of `Context::held_bytes`, or of the budget of unauthenticated clients.
     pub held: usize,
     /// Since when the next request waits for memory.
     pub starved_since: Option<Monotonic>,
@@ -34,8 +34,8 @@ pub(super) struct Input {
     pub ended: bool,
     /// The node ends the connection now, without its outstanding answers.
     pub is_dismissed: bool,
-    /// `held` counts against the strangers' budget.
-    is_stranger: bool,
+    /// `held` counts against the budget of unauthenticated clients.
+    is_unauthenticated: bool,
 }
 
 impl Input {
@@ -73,33 +73,33 @@ impl Input {
         at >= since + limits::STARVED_MS_MAX
     }
 
-    /// Counts the input against the core's bound, with `other_bytes` of an unfinished request that lie elsewhere. A stranger beyond its
+    /// Counts the input against the core's bound, with `other_bytes` of an unfinished request that lie elsewhere. An unauthenticated client beyond its
     /// budget loses its input, and is closing.
     #[inline]
     pub fn count_held(&mut self, other_bytes: usize, context: &Context) {
-        if self.is_stranger {
-            return self.count_stranger(context);
+        if self.is_unauthenticated {
+            return self.count_unauthenticated(context);
         }
         let bytes = self.bytes.len() + other_bytes;
         self.set_held(if bytes > limits::INPUT_KEPT_BYTES_MAX { bytes } else { 0 }, context);
     }
 
-    /// Counts the whole buffer: a stranger could make it long, and leave one byte in it.
+    /// Counts the whole buffer: an unauthenticated client could make it long, and leave one byte in it.
     #[cold]
-    fn count_stranger(&mut self, context: &Context) {
+    fn count_unauthenticated(&mut self, context: &Context) {
         let bytes = self.bytes.capacity();
         self.set_held(if bytes > limits::INPUT_KEPT_BYTES_MAX { bytes } else { 0 }, context);
-        if self.held > 0 && STRANGERS_BYTES.get() > STRANGERS_BYTES_MAX {
+        if self.held > 0 && UNAUTHENTICATED_BYTES.get() > UNAUTHENTICATED_BYTES_MAX {
             (self.bytes, self.closing) = (Vec::new(), true);
             self.release(context);
         }
     }
 
     /// Chooses the budget for the next `count_held`.
-    pub fn set_stranger(&mut self, is_stranger: bool, context: &Context) {
-        if is_stranger != self.is_stranger {
+    pub fn set_unauthenticated(&mut self, is_unauthenticated: bool, context: &Context) {
+        if is_unauthenticated != self.is_unauthenticated {
             self.release(context);
-            self.is_stranger = is_stranger;
+            self.is_unauthenticated = is_unauthenticated;
         }
     }
 
@@ -113,8 +113,8 @@ impl Input {
         if held == self.held {
             return;
         }
-        if self.is_stranger {
-            STRANGERS_BYTES.set((STRANGERS_BYTES.get() + held).saturating_sub(self.held));
+        if self.is_unauthenticated {
+            UNAUTHENTICATED_BYTES.set((UNAUTHENTICATED_BYTES.get() + held).saturating_sub(self.held));
         } else {
             context.held_bytes.update(|total| total + held - self.held);
             INPUT_BYTES.set((INPUT_BYTES.get() + held).saturating_sub(self.held));
@@ -137,9 +137,9 @@ impl Input {
 thread_local! {
     /// The unparsed requests among this core's `Context::held_bytes`. Not a field there: users may build a `Context` field by field.
     static INPUT_BYTES: Cell<usize> = const { Cell::new(0) };
-    /// The unparsed requests of this core's strangers. They are no part of `Context::held_bytes`, so they evict no items.
-    static STRANGERS_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// The unparsed requests of this core's unauthenticated clients. They are no part of `Context::held_bytes`, so they evict no items.
+    static UNAUTHENTICATED_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Bytes of unparsed requests that a core holds for strangers: a hundred of the longest. A login of up to 1 KiB does not count.
-const STRANGERS_BYTES_MAX: usize = 2 << 20;
+/// Bytes of unparsed requests that a core holds for unauthenticated clients: a hundred of the longest. A login of up to 1 KiB does not count.
+const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 20;

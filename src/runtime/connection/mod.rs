@@ -401,7 +401,7 @@ impl Connection {
             Conversation::Client(client) if client.may_idle() => 0,
             Conversation::Client(_) if self.only_peers => limits::PEER_STALL_S_MAX,
             Conversation::Client(_) => client_s,
-            Conversation::Node(node) => node.patience_s(),
+            Conversation::Node(node) => node.timeout_s(),
         }
     }
 

@@ -68,7 +68,7 @@ impl NodeState {
     }
 
     /// Seconds that the node may be silent; 0 for any time, unless it owes the rest of a handshake or a frame.
-    pub fn patience_s(&self) -> u32 {
+    pub fn timeout_s(&self) -> u32 {
         if self.peer.is_midway() && !self.input.blocked { limits::PEER_STALL_S_MAX } else { 0 }
     }
 }

@@ -352,7 +352,7 @@ fn plan<'a>(session: &mut Session, input: &'a [u8], mut at: usize, batch: &mut B
 #[inline]
 fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut Buffer) {
     client.count_held(context);
-    // Only a stranger beyond its budget is closing here.
+    // Only an unauthenticated client beyond its budget is closing here.
     if !(client.input.closing || Input::is_crowded(context)) {
         return;
     }
@@ -369,7 +369,7 @@ fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut
         } else if client.session.is_resp() {
             let has_turn = client.replies.is_empty() && !client.replies.are_gathering();
             let refusal = match context.mesh.shared.services.refusals.takes_long_values() {
-                _ if client.input.closing => RESP_STRANGER_REFUSED,
+                _ if client.input.closing => RESP_UNAUTHENTICATED_REFUSED,
                 false => RESP_REFUSED,
                 true => RESP_LONG_VALUES_REFUSED,
             };
@@ -411,7 +411,7 @@ impl Stop {
     }
 }
 
-const RESP_STRANGER_REFUSED: &[u8] =
+const RESP_UNAUTHENTICATED_REFUSED: &[u8] =
     b"-ERR out of memory reading request: too many clients have not logged in; log in first\r\n";
 const RESP_REFUSED: &[u8] =
     b"-ERR out of memory reading request: a core buffers at most 8 MB of unfinished requests; send shorter commands, or raise --max_item_size\r\n";

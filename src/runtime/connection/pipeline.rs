@@ -55,12 +55,12 @@ impl Pipeline {
     /// The client has taken no output for another second.
     pub fn handle_stall(&mut self, context: &Context) {
         // The long ones go first, and make room for the others.
-        let patience_s = if self.chunks.len() >= LONG_CHUNKS_COUNT { PATIENCE_LONG_S } else { PATIENCE_SHORT_S };
+        let timeout_s = if self.chunks.len() >= LONG_CHUNKS_COUNT { TIMEOUT_LONG_S } else { TIMEOUT_SHORT_S };
         self.state = match self.state {
             State::Filling | State::Refused => self.state,
             _ if self.has_ended || has_room(context) => State::Filling,
             State::Draining => State::Full(0),
-            State::Full(seconds) if seconds + 1 < patience_s => State::Full(seconds + 1),
+            State::Full(seconds) if seconds + 1 < timeout_s => State::Full(seconds + 1),
             State::Full(_) => {
                 self.release(context);
                 State::Refused
@@ -167,7 +167,7 @@ const TURN_CHUNKS_MAX: usize = 32;
 /// A pipeline of so many chunks is long.
 const LONG_CHUNKS_COUNT: usize = 32;
 /// Seconds without room and without progress after which a long pipeline is refused, and a short one.
-const PATIENCE_LONG_S: u32 = 5;
-const PATIENCE_SHORT_S: u32 = 30;
+const TIMEOUT_LONG_S: u32 = 5;
+const TIMEOUT_SHORT_S: u32 = 30;
 const TOO_LONG: &[u8] =
     b"the pipeline is longer than the memory allows, and was not executed from here on; read answers while sending requests\r\n";

@@ -39,7 +39,7 @@ const HANDSHAKES_MAX: usize = 1024;
 /// has half as many.
 const HELLO_BYTES_MAX: usize = 4 << 10;
 /// How long a handshake may keep its permit while none is free: two round trips around the earth, and a lost packet.
-const CROWDED_PATIENCE: Duration = Duration::from_secs(2);
+const CROWDED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the files are compared with the certificate in use.
 const REFRESH_PAUSE: Duration = Duration::from_secs(60);
 /// How often a thread checks whether the node is shutting down. A handshake then has this long to finish.
@@ -110,7 +110,7 @@ impl Acceptor {
         let (address, service) = (handover.address, handover.service);
         let shaken = tokio::select! {
             shaken = self.shake_hands(handover, clients) => shaken,
-            why = self.impatience() => Err(io::Error::other(why)),
+            why = self.reason_to_give_up() => Err(io::Error::other(why)),
         };
         let tls = &self.shared.services.tls;
         match shaken {
@@ -134,7 +134,7 @@ impl Acceptor {
     }
 
     /// Returns the reason when a handshake has timed out, or the node is shutting down.
-    async fn impatience(&self) -> String {
+    async fn reason_to_give_up(&self) -> String {
         let end = Instant::now() + Duration::from_secs(HANDSHAKE_S_MAX.into());
         while Instant::now() < end {
             let is_ending = !self.is_listening();
@@ -170,9 +170,9 @@ impl Acceptor {
         Ok((Handover { fd: socket.into(), input: content, ..handover }, Layer::Sealed(records)))
     }
 
-    /// Returns when a handshake has had its permit for `CROWDED_PATIENCE`, and no permit is free.
+    /// Returns when a handshake has had its permit for `CROWDED_TIMEOUT`, and no permit is free.
     async fn crowding(&self) {
-        tokio::time::sleep(CROWDED_PATIENCE).await;
+        tokio::time::sleep(CROWDED_TIMEOUT).await;
         while self.places.available_permits() > 0 {
             tokio::time::sleep(LOOK_PAUSE).await;
         }

@@ -72,15 +72,15 @@ impl Ordered {
         }
     }
 
-    /// The same, and waits for the result. `None` if the thread has ended, or takes longer than `patience`.
+    /// Runs a function on the thread, and waits for its result. `None` if the thread has ended, or takes longer than `timeout`.
     pub fn ask<T: Send + 'static>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         question: impl FnOnce(&mut Thread) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, answer) = bounded(1);
         self.order(move |thread| drop(sender.send(question(thread))));
-        answer.recv_timeout(patience).ok()
+        answer.recv_timeout(timeout).ok()
     }
 
     /// The ring has changed: the thread calls its owners, and moves groups to them.

@@ -1,6 +1,6 @@
 //! The turn of the ordered thread: wait, take what has come, let the keyspace work, send what comes of it.
 //!
-//! Lives here: this loop, and when a lone node founds its groups. Not here: the batches of the cores (`mesh::ordered`), sockets (`links`), the
+//! Lives here: this loop, and when a standalone node founds its groups. Not here: the batches of the cores (`mesh::ordered`), sockets (`links`), the
 //! start (`node::ordered`).
 
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(crate) struct Thread {
     pub is_ending: bool,
 }
 
-/// A lone node's wait before it founds its groups.
+/// A standalone node's wait before it founds its groups.
 ///
 /// The founder of a ring that is started again without `--join` is alone until the others call. It must not answer from empty groups then.
 struct Founding {
@@ -96,7 +96,7 @@ impl Thread {
         self.links = Some(Links::new(me, caller, memory_bytes));
     }
 
-    /// Takes the places of a lone node, unless a ring calls first.
+    /// Takes the places of a standalone node, unless a ring calls first.
     pub fn found_alone(&mut self, places: Places) {
         self.founding = Some(Founding { places, since: self.shared.clock.at(), wait_ms: FOUNDING_MS });
     }
@@ -204,7 +204,7 @@ impl Thread {
     }
 }
 
-/// A lone node's wait for the calls of a former ring, in milliseconds.
+/// A standalone node's wait for the calls of a former ring, in milliseconds.
 const FOUNDING_MS: u64 = 2 * calls::PAUSE_MS + 100;
 /// The same once such a call has come: the node hears of that ring's table meanwhile, and starts anew to join it.
 const CALLED_FOUNDING_MS: u64 = 10_000;

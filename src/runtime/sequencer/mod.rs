@@ -1,4 +1,4 @@
-//! One order for the requests of Redis clients on all cores of a lone node.
+//! One order for the requests of Redis clients on all cores of a standalone node.
 //!
 //! ```text
 //!   core 0: SET a, SET b, GET c --+                      queue of core 1: | from 0: SET a | from 2: SET a |

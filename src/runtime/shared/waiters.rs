@@ -123,9 +123,9 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// A client that waits from now on, for `patience_ms` or for ever.
-    pub fn new(client: Client, command: Blocking, patience_ms: Option<u64>, nothing: Vec<u8>) -> Self {
-        let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+    /// A client that waits from now on, for `timeout_ms` or for ever.
+    pub fn new(client: Client, command: Blocking, timeout_ms: Option<u64>, nothing: Vec<u8>) -> Self {
+        let deadline = timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
         Self { client, keys: command.awaited_keys(), command, deadline, nothing }
     }
 }

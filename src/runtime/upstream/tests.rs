@@ -8,7 +8,7 @@ use super::change::Lease;
 use super::*;
 use crate::upstream::{Accepts, Change, OwnedChange, Task, Upstream, from_async, from_async_with_writes};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A source that injects the fault that each key names. A call with a key `wait...` blocks until `gate` gets a token, or its
 /// sender is dropped.
@@ -86,14 +86,14 @@ fn write(upstreams: &Upstreams, keys: &[&str]) -> Result<Receiver<Vec<Result<Wri
 }
 
 fn answer<T>(receiver: Result<Receiver<T>, Refusal>) -> T {
-    receiver.unwrap().recv_timeout(PATIENCE).unwrap()
+    receiver.unwrap().recv_timeout(TIMEOUT).unwrap()
 }
 
 #[track_caller]
 fn until(mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -257,7 +257,7 @@ fn an_async_function_may_panic_miscount_or_never_end() {
     assert_eq!(answer(load(&upstreams, "none")), Err(Failure::away("the function gave 0 answers for 1 keys")));
     assert_eq!(answer(write(&upstreams, &["a"])), [Err(Failure::ReadOnly)]);
     load(&upstreams, "never").unwrap();
-    has_begun.recv_timeout(PATIENCE).unwrap();
+    has_begun.recv_timeout(TIMEOUT).unwrap();
     upstreams.stop();
     until(|| upstreams.reports()[0].threads_count == 0);
 }
@@ -290,7 +290,7 @@ fn an_async_write_counts_only_with_one_answer_for_each_change() {
     assert_eq!(answer(write(&upstreams, &["a"])), [Err(Failure::away("the function gave 2 answers for 1 keys"))]);
     assert_eq!(answer(write(&upstreams, &["panic"])), [Err(Failure::away("the task panicked, or its runtime has ended"))]);
     write(&upstreams, &["never"]).unwrap();
-    has_begun.recv_timeout(PATIENCE).unwrap();
+    has_begun.recv_timeout(TIMEOUT).unwrap();
     upstreams.stop();
     until(|| upstreams.reports()[0].threads_count == 0);
 }

@@ -1,4 +1,4 @@
-//! Strings: bytes as they are, whichever door wrote them.
+//! Strings: bytes as they are, whichever protocol wrote them.
 //!
 //! ```text
 //!   SET k v EX 60 NX          mod         whole values, one or many, and when they end

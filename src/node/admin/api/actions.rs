@@ -21,7 +21,7 @@ use crate::engine::Decision;
 use crate::limits;
 use crate::node::admin::audit::{self, Refusal};
 use crate::node::admin::{App, Visitor, problem};
-use crate::node::control::{Action, patiently, upstream_writes};
+use crate::node::control::{Action, await_answer, upstream_writes};
 use crate::node::disk::sync_cores;
 use crate::node::start::ending::Ending;
 use crate::node::users::Editor;
@@ -146,7 +146,7 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
         let (done, answer) = bounded(1);
         // The channel closes only when the node stops.
         let _ = asking.ways.actions.send(Action { control, done });
-        patiently(&answer)
+        await_answer(&answer)
     });
     match told.await.flatten() {
         Some(Ok(_)) => Ok(()),

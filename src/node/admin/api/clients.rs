@@ -176,14 +176,14 @@ fn told(facts: &Facts, lists: &[(u64, Vec<SlowRequest>)], addresses: &HashMap<i3
     all.sort_by_key(|(_, request)| std::cmp::Reverse(request.unix_ms));
     let (view, buckets) = (facts.view(), facts.options.buckets);
     let request = |(core, request): &(usize, &SlowRequest)| {
-        let (door, operation) = request.kind.map(|kind| kind.parts()).unzip();
+        let (protocol, operation) = request.kind.map(|kind| kind.parts()).unzip();
         let place = request.waited.map(|waited| key::bucket_of(u64::from(waited.hash) << 32, buckets));
         json!({
             "unix_ms": request.unix_ms,
             "took_s": request.took_ns as f64 / 1e9,
             "core": core,
             "what": if request.waited.is_some() { "answer from elsewhere" } else { "turn" },
-            "door": door.map(|door| door.name()),
+            "door": protocol.map(|protocol| protocol.name()),
             "operation": operation.map(|operation| operation.name()),
             "commands": request.commands,
             "client": request.waited.and_then(|waited| addresses.get(&waited.descriptor)),

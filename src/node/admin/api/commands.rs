@@ -15,7 +15,7 @@ use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{self, Key, KeyName};
 use crate::limits;
 use crate::node::admin::App;
-use crate::node::control::patiently;
+use crate::node::control::await_answer;
 use crate::node::options::Options;
 use crate::node::statistics::replica_info::travelling;
 use crate::observe::Client;
@@ -92,7 +92,7 @@ fn ask(
     for _ in 0..TRIES_MAX {
         let (submit, (sender, reply)) = (submit.clone(), bounded(1));
         if app.ways.cores.ask_one(core, move |core| submit(core, sender))? {
-            return patiently(&reply);
+            return await_answer(&reply);
         }
         std::thread::sleep(BUSY_PAUSE);
     }

@@ -50,7 +50,7 @@ use crate::{key, limits};
 pub const OPENAPI: &str = include_str!("openapi.json");
 
 /// Timeout for a connection to this node's own client port.
-const DOOR_WAIT: Duration = Duration::from_secs(5);
+const OWN_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The read-only routes.
 pub fn routes() -> Router<Arc<App>> {
@@ -211,9 +211,9 @@ pub fn own_door(options: &Options) -> io::Result<TcpStream> {
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
         ip => ip,
     };
-    let stream = TcpStream::connect_timeout(&SocketAddr::new(ip, address.port()), DOOR_WAIT)?;
-    stream.set_read_timeout(Some(DOOR_WAIT))?;
-    stream.set_write_timeout(Some(DOOR_WAIT))?;
+    let stream = TcpStream::connect_timeout(&SocketAddr::new(ip, address.port()), OWN_PORT_TIMEOUT)?;
+    stream.set_read_timeout(Some(OWN_PORT_TIMEOUT))?;
+    stream.set_write_timeout(Some(OWN_PORT_TIMEOUT))?;
     Ok(stream)
 }
 

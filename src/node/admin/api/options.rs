@@ -18,7 +18,7 @@ use serde_json::json;
 use super::{asked, json_of};
 use crate::node::admin::{App, problem};
 use crate::node::control::figures::Lines;
-use crate::node::control::{Action, patiently};
+use crate::node::control::{Action, await_answer};
 use crate::node::memcached::stats;
 use crate::node::options::redis::COLLECTION_PERCENT;
 use crate::node::options::table::{self, Bounds, ROWS, Row, Takes};
@@ -86,7 +86,7 @@ pub(super) async fn list(State(app): State<Arc<App>>) -> Response {
 async fn lines(app: &Arc<App>) -> Option<Lines> {
     let (done, answer) = bounded(1);
     app.ways.actions.send(Action { control: OwnedControl::Stats { group: b"settings".into() }, done }).ok()?;
-    serde_json::from_slice(&asked(move || patiently(&answer)).await??.ok()?).ok()
+    serde_json::from_slice(&asked(move || await_answer(&answer)).await??.ok()?).ok()
 }
 
 fn busy() -> Response {

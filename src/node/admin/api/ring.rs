@@ -38,7 +38,7 @@ const ORDERS: [(&str, &str); 8] = [
     ("recover", "no field"),
 ];
 /// Timeout for a command. It exceeds the time that the members' actor waits for a node to which it forwards a command.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The request body of a command.
 #[derive(Deserialize)]
@@ -147,7 +147,7 @@ pub(super) async fn ask(App { facts, ways, .. }: &App, words: &str) -> Result<Va
         Some(reason) => return Err((StatusCode::CONFLICT, reason.into())),
         None => facts.published.order(words, Box::new(on_answer)),
     }
-    let Ok(Ok(result)) = timeout(PATIENCE, answer).await else { return Err(audit::unanswered()) };
+    let Ok(Ok(result)) = timeout(TIMEOUT, answer).await else { return Err(audit::unanswered()) };
     let text = result.map_err(|reason| (StatusCode::CONFLICT, reason))?;
     serde_json::from_str(&text).map_err(|error| (StatusCode::BAD_GATEWAY, format!("the member's answer is not JSON: {error}")))
 }

@@ -137,17 +137,17 @@ fn put_latencies(families: &mut Families, snapshots: &[Snapshot]) {
         let turns = Value::Times(Box::new(snapshot.turns));
         let help = "Duration of the passes of a core's event loop that had work";
         families.put("pbcache_turn_seconds", Kind::Histogram, help, vec![("core", core.to_string())], turns);
-        for door in latency::Protocol::ALL {
-            let of_door = latency::Kind::all().zip(&snapshot.kinds).filter(|((other, _), _)| *other == door);
-            let count: u64 = of_door.map(|(_, histogram)| histogram.count()).sum();
-            let labels = vec![("core", core.to_string()), ("door", door.name().into())];
+        for protocol in latency::Protocol::ALL {
+            let of_protocol = latency::Kind::all().zip(&snapshot.kinds).filter(|((other, _), _)| *other == protocol);
+            let count: u64 = of_protocol.map(|(_, histogram)| histogram.count()).sum();
+            let labels = vec![("core", core.to_string()), ("door", protocol.name().into())];
             families.put("pbcache_requests", Counter, "Commands of clients, one for each key", labels, count);
         }
     }
-    for ((door, operation), histogram) in latency::Kind::all().zip(total) {
+    for ((protocol, operation), histogram) in latency::Kind::all().zip(total) {
         // A kind without requests gets no lines, because there would be many of them.
         if histogram.count() > 0 {
-            let labels = vec![("door", door.name().into()), ("op", operation.name().into())];
+            let labels = vec![("door", protocol.name().into()), ("op", operation.name().into())];
             let help = "Time from the event loop pass that read a command to its reply";
             families.put("pbcache_request_seconds", Kind::Histogram, help, labels, Value::Times(Box::new(histogram)));
         }

@@ -61,8 +61,8 @@ impl RpcClient {
     }
 
     /// The client of a starting node. It calls as an operator, because a predecessor may still run under the node's id.
-    pub(in crate::node) fn before_start(options: &Options, security: Security, patience: Duration) -> Result<Self, StartError> {
-        let visitor = visitor(options.cluster_name.clone(), None, patience).map_err(|why| StartError(format!("{why}.")))?;
+    pub(in crate::node) fn before_start(options: &Options, security: Security, timeout: Duration) -> Result<Self, StartError> {
+        let visitor = visitor(options.cluster_name.clone(), None, timeout).map_err(|why| StartError(format!("{why}.")))?;
         Ok(Self::new(Caller { key: security.key, source: source(options), ..visitor }, security.tls))
     }
 
@@ -74,8 +74,8 @@ impl RpcClient {
     }
 
     /// A copy with another timeout for each step.
-    pub fn with_patience(&self, patience: Duration) -> Self {
-        Self::new(Caller { patience, ..self.caller.clone() }, self.tls)
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self::new(Caller { patience: timeout, ..self.caller.clone() }, self.tls)
     }
 
     /// A copy that shows the system's clock, even if this node holds a step of it back.

@@ -163,7 +163,7 @@ pub(in crate::node) fn source(options: &Options) -> Option<IpAddr> {
 }
 
 /// Creates a caller that is not a node, with an operator's identity.
-pub(in crate::node) fn visitor(cluster: String, secret: Option<&[u8]>, patience: Duration) -> Result<Caller, String> {
+pub(in crate::node) fn visitor(cluster: String, secret: Option<&[u8]>, timeout: Duration) -> Result<Caller, String> {
     let identity = Identity {
         cluster,
         id: format!("operator-{}", std::process::id()),
@@ -177,7 +177,7 @@ pub(in crate::node) fn visitor(cluster: String, secret: Option<&[u8]>, patience:
         target_core: 0,
     };
     let arena = Arena::new(8 << 20, 8 << 20, 1).map_err(|error| format!("no memory: {error}"))?;
-    Ok(Caller { identity, key: secret.map(key_of), source: None, arena, patience })
+    Ok(Caller { identity, key: secret.map(key_of), source: None, arena, patience: timeout })
 }
 
 #[cfg(test)]

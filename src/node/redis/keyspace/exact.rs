@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 /// The facts from which every node derives the same teller of a key. Nodes are named by the hash of their id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tellers {
-    /// The id of the layout that serves; `None` on a lone node.
+    /// The id of the layout that serves; `None` on a standalone node.
     pub ring: Option<u64>,
     /// Nodes that are not asked.
     pub away: Vec<u64>,

@@ -11,7 +11,7 @@ use crate::command::{Command, Delete, Value, Verb};
 use crate::engine::Prefetch;
 use crate::key::{self, Key, database_of};
 use crate::limits;
-use crate::node::control::{patiently, upstream_writes};
+use crate::node::control::{await_answer, upstream_writes};
 use crate::node::redis::{Refusal, SYNTAX};
 use crate::node::ring;
 use crate::protocol::Head;
@@ -94,7 +94,7 @@ impl Keyspace {
             })
         };
         let is_gone = |reply: Vec<u8>| ErrorCode::of(reply.trim_ascii_end()).kind != ErrorKind::Server;
-        self.cores.ask_one(0, submit).unwrap_or(false) && names.iter().all(|_| patiently(&receiver).is_some_and(is_gone))
+        self.cores.ask_one(0, submit).unwrap_or(false) && names.iter().all(|_| await_answer(&receiver).is_some_and(is_gone))
     }
 
     /// Deletes keys of one core of a standalone node.

@@ -16,7 +16,7 @@ pub(in crate::node) mod watch;
 use std::ops::Range;
 use std::sync::Arc;
 
-use self::topology::{CARD_AGE_MAX, Card, Cards, Door, Master, Survey};
+use self::topology::{CARD_AGE_MAX, Card, Cards, Master, PortKind, Survey};
 use crate::call::builtin::query::Cluster;
 use crate::call::{Answer, parse_integer};
 use crate::key::slots::{Placement, SLOTS_COUNT, slot_of};
@@ -82,7 +82,7 @@ impl Sight {
             Cluster::Info => answer.verbatim(&info(&self.masters())),
             Cluster::Nodes => answer.verbatim(&self.masters().iter().zip(1..).map(line).collect::<String>()),
             Cluster::Slots => put_slots(&self.masters(), answer),
-            Cluster::Shards => put_shards(&self.masters(), self.survey.door, answer),
+            Cluster::Shards => put_shards(&self.masters(), self.survey.port_kind, answer),
             Cluster::Links => answer.array(0),
             Cluster::Replicas => self.find(words[0]).map(|()| answer.array(0))?,
             Cluster::FailureReports => self.find(words[0]).map(|()| answer.integer(0))?,
@@ -154,7 +154,7 @@ fn put_slots(masters: &[Master], answer: &mut Answer<'_>) {
     }
 }
 
-fn put_shards(masters: &[Master], door: Door, answer: &mut Answer<'_>) {
+fn put_shards(masters: &[Master], port_kind: PortKind, answer: &mut Answer<'_>) {
     answer.array(masters.len());
     for master in masters {
         answer.map(2);
@@ -164,7 +164,7 @@ fn put_shards(masters: &[Master], door: Door, answer: &mut Answer<'_>) {
         answer.bulk(b"nodes");
         answer.array(1);
         answer.map(7);
-        let port = if door == Door::Tls { "tls-port" } else { "port" };
+        let port = if port_kind == PortKind::Tls { "tls-port" } else { "port" };
         ["id", &master.member.id, port].iter().for_each(|text| answer.bulk(text.as_bytes()));
         answer.integer(master.port.into());
         let texts = ["ip", &master.host, "endpoint", &master.host, "role", "master", "replication-offset"];

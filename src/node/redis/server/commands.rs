@@ -1,7 +1,7 @@
 //! `COMMAND`: what clients are told of the commands, out of the tables that execute them.
 //!
 //! ```text
-//!   row of the registry, or of the door --> name, arity, flags, first last step, categories, tips, key specifications, subcommands
+//!   row of the registry, or of the parser --> name, arity, flags, first last step, categories, tips, key specifications, subcommands
 //! ```
 //!
 //! Clients of a cluster find the keys of a request by this.

@@ -42,8 +42,8 @@ pub(super) fn role(answer: &mut Answer<'_>) {
 /// `WAIT numreplicas timeout`: answered at once, with the copies that a write has when it is acknowledged.
 pub(super) fn wait(node: &NodeState, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     parse_integer(words[0]).ok_or(NO_INTEGER)?;
-    let patience_ms = parse_integer(words[1]).ok_or("ERR timeout is not an integer or out of range")?;
-    if patience_ms < 0 {
+    let timeout_ms = parse_integer(words[1]).ok_or("ERR timeout is not an integer or out of range")?;
+    if timeout_ms < 0 {
         return Err("ERR timeout is negative".into());
     }
     answer.integer(info::copies_elsewhere(node) as i64);

@@ -16,7 +16,7 @@ mod events;
 use std::sync::Arc;
 
 use self::election::{Election, Roster};
-use super::cluster::topology::{self, Door, Member, Survey};
+use super::cluster::topology::{self, Member, PortKind, Survey};
 use crate::call::Answer;
 use crate::call::builtin::query::{Query, Sentinel};
 use crate::node::redis::{Done, RedisState, Refusal};
@@ -61,8 +61,8 @@ impl Sight {
             return Err(UNMANAGED.into());
         }
         let is_known = name.is_none_or(|name| name == self.election.name().as_bytes());
-        let (roster, door) = (self.election.roster(&self.survey), self.survey.door);
-        let master = roster.master(door).filter(|_| is_known);
+        let (roster, port_kind) = (self.election.roster(&self.survey), self.survey.port_kind);
+        let master = roster.master(port_kind).filter(|_| is_known);
         match (query, master) {
             (Sentinel::MyId, _) => answer.bulk(roster.own_id().as_bytes()),
             // Clients go on to their next sentinel after these two replies. After an error, some would give up.
@@ -71,8 +71,8 @@ impl Sight {
             _ if !is_known => return Err(UNKNOWN.into()),
             (Sentinel::Replicas, _) => answer.array(0),
             (Sentinel::Sentinels, _) => {
-                answer.array(roster.other_sentinels(door).count());
-                roster.other_sentinels(door).for_each(|sentinel| put_fields(&sentinel_fields(&sentinel), answer));
+                answer.array(roster.other_sentinels(port_kind).count());
+                roster.other_sentinels(port_kind).for_each(|sentinel| put_fields(&sentinel_fields(&sentinel), answer));
             }
             (_, None) => return Err(NOT_READY.into()),
             (Sentinel::Address, Some(master)) => {
@@ -80,7 +80,7 @@ impl Sight {
                 answer.bulk(master.host.as_bytes());
                 answer.bulk_integer(master.port.into());
             }
-            (Sentinel::CheckQuorum, Some(_)) => match roster.candidates(door).count() {
+            (Sentinel::CheckQuorum, Some(_)) => match roster.candidates(port_kind).count() {
                 1 => return Err(NO_SUCCESSOR.into()),
                 count => answer.simple(&format!("OK {count} usable Sentinels. Another node can become the master")),
             },
@@ -102,7 +102,7 @@ impl Sight {
             ("role-reported-time", "0".into()),
             ("config-epoch", "0".into()),
             ("num-slaves", "0".into()),
-            ("num-other-sentinels", roster.other_sentinels(self.survey.door).count().to_string()),
+            ("num-other-sentinels", roster.other_sentinels(self.survey.port_kind).count().to_string()),
             ("quorum", "1".into()),
             ("failover-timeout", "0".into()),
             ("parallel-syncs", "1".into()),
@@ -111,9 +111,9 @@ impl Sight {
     }
 
     fn info(&self) -> String {
-        let (roster, door) = (self.election.roster(&self.survey), self.survey.door);
-        let (name, count) = (self.election.name(), 1 + roster.other_sentinels(door).count());
-        let master = roster.master(door).map(|Instance { host, port, .. }| {
+        let (roster, port_kind) = (self.election.roster(&self.survey), self.survey.port_kind);
+        let (name, count) = (self.election.name(), 1 + roster.other_sentinels(port_kind).count());
+        let master = roster.master(port_kind).map(|Instance { host, port, .. }| {
             format!("master0:name={name},status=ok,address={host}:{port},slaves=0,sentinels={count}\r\n")
         });
         format!(
@@ -130,7 +130,7 @@ impl Sight {
 pub(in crate::node::redis) fn is_own_port(node: &NodeState, descriptor: i32) -> bool {
     let shared = &node.cores.shared;
     shared.services.sentinel_port().is_some()
-        && Door::of(&node.options, shared, topology::called_by(descriptor)) == Door::Sentinel
+        && PortKind::of(&node.options, shared, topology::called_by(descriptor)) == PortKind::Sentinel
 }
 
 /// A node at the address where one kind of client finds it.
@@ -143,8 +143,8 @@ struct Instance<'r> {
 type Fields = Vec<(&'static str, String)>;
 
 impl<'r> Instance<'r> {
-    fn at(member: &'r Member, door: Door) -> Option<Self> {
-        member.endpoint(door).map(|(host, port)| Self { member, host, port })
+    fn at(member: &'r Member, port_kind: PortKind) -> Option<Self> {
+        member.endpoint(port_kind).map(|(host, port)| Self { member, host, port })
     }
 
     /// The fields that masters and sentinels share. Typed clients need the times too, though a listed node has just answered.

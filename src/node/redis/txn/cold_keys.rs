@@ -100,7 +100,7 @@ pub(super) fn retry(transactions: &mut Transactions) {
             transactions.postponed.push(postponed);
         } else if !read_ahead(transactions, &postponed.keys) {
             transactions.handle(postponed.request);
-        } else if postponed.since.elapsed() < PATIENCE {
+        } else if postponed.since.elapsed() < TIMEOUT {
             transactions.postponed.push(Postponed { asked_at: Instant::now(), ..postponed });
         } else {
             transactions.refuse(&postponed.request, flash::SLOW);
@@ -122,7 +122,7 @@ fn wake(transactions: &Transactions, cores: impl Iterator<Item = usize>) -> bool
     !cores.is_empty()
 }
 
-/// Asks again for the values that have not come, until none has come for `PATIENCE`, or their copies exceed the bound of a reply. A
+/// Asks again for the values that have not come, until none has come for `TIMEOUT`, or their copies exceed the bound of a reply. A
 /// question brings at most the read buffers of the cores. `loans` are those of `keys`, in their order.
 pub(super) fn complete(
     transactions: &Transactions,
@@ -139,7 +139,7 @@ pub(super) fn complete(
         if std::mem::replace(&mut count_before, waiting.len()) > waiting.len() {
             progress_at = Instant::now();
         }
-        if progress_at.elapsed() >= PATIENCE || !wake(transactions, waiting.iter().map(|((_, core), _)| **core)) {
+        if progress_at.elapsed() >= TIMEOUT || !wake(transactions, waiting.iter().map(|((_, core), _)| **core)) {
             return;
         }
         std::thread::sleep(PAUSE);
@@ -177,4 +177,4 @@ pub(super) const PAUSE: Duration = Duration::from_micros(100);
 /// The longest such time. The read table holds a value for longer.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// The timeout of a read. It equals that of a command on one core.
-const PATIENCE: Duration = Duration::from_millis(STARVED_MS_MAX);
+const TIMEOUT: Duration = Duration::from_millis(STARVED_MS_MAX);

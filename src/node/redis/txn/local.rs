@@ -93,12 +93,12 @@ pub(super) struct Lent {
 }
 
 /// The timeout and the remaining retries of one command that waits for memory or for the disk.
-pub(super) struct Patience {
+pub(super) struct Retries {
     start: Instant,
     tries_left: u32,
 }
 
-impl Patience {
+impl Retries {
     pub fn new() -> Self {
         Self { start: Instant::now(), tries_left: ROOM_TRIES_MAX }
     }
@@ -106,7 +106,7 @@ impl Patience {
     /// Sleeps if the fault is transient and time remains. Returns whether to retry on these cores.
     pub fn waits_out(&mut self, transactions: &Transactions, cores: impl Iterator<Item = usize>, fault: &Fault) -> bool {
         match fault {
-            Fault::Line(DISK_SLOW) if self.start.elapsed() < DISK_PATIENCE => {}
+            Fault::Line(DISK_SLOW) if self.start.elapsed() < DISK_TIMEOUT => {}
             Fault::Busy if self.tries_left > 0 => self.tries_left -= 1,
             _ => return false,
         }
@@ -172,7 +172,7 @@ pub(super) fn borrow(
 ) -> Result<HashMap<u8, Images>, Vec<u8>> {
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters().awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
-    let mut patience = Patience::new();
+    let mut retries = Retries::new();
     if demand.writes || demand.has_script {
         await_epochs(transactions, precedence);
     }
@@ -191,7 +191,7 @@ pub(super) fn borrow(
         blocking::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
-            Err(fault) if patience.waits_out(transactions, keys.values().copied(), &fault) => {}
+            Err(fault) if retries.waits_out(transactions, keys.values().copied(), &fault) => {}
             Err(Fault::Line(line)) => return Err(format!("-{line}\r\n").into_bytes()),
             Err(_) => return Err(out_of_memory()),
         }
@@ -362,7 +362,7 @@ pub(super) fn give_back(
 fn await_sync(transactions: &Transactions, core: usize) {
     let (sender, synced) = bounded(1);
     transactions.tell(core, move |core| core.when_synced_here(move |_| _ = sender.send(())));
-    _ = synced.recv_timeout(DISK_PATIENCE);
+    _ = synced.recv_timeout(DISK_TIMEOUT);
 }
 
 /// A key on the way back to its core.
@@ -423,7 +423,7 @@ fn return_keys(
 }
 
 /// Timeout for a slow disk. It equals that of a command on one core.
-const DISK_PATIENCE: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
+const DISK_TIMEOUT: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
 /// Interval between two checks of why a core is silent.
 const SILENCE_LOOK: Duration = Duration::from_millis(20);
 /// Pause in which the cores free memory for a command that found none.

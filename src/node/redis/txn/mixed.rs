@@ -21,7 +21,7 @@ use crate::call::builtin::query::Query;
 use crate::call::{Answer, Protocol, Registry};
 use crate::command::{Call, Question};
 use crate::key::KeyName;
-use crate::node::control::{Action, patiently};
+use crate::node::control::{Action, await_answer};
 use crate::node::redis::definitions::query_of;
 use crate::node::redis::written;
 use crate::runtime::shared::requests::OwnedControl;
@@ -121,7 +121,7 @@ pub(super) fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<
     let (done, told) = bounded(1);
     // The channel closes only when the node stops.
     let _ = transactions.actions.send(Action { control: OwnedControl::Server(question.into()), done });
-    match patiently(&told) {
+    match await_answer(&told) {
         Some(Ok(bytes)) => bytes,
         Some(Err(line)) => format!("-ERR {line}\r\n").into_bytes(),
         None => b"-ERR the node does not answer\r\n".to_vec(),

@@ -183,8 +183,8 @@ impl Transactions {
         loop {
             let ends = [blocking::prepare_to_sleep(self), self.paused.map(|(_, until)| until)];
             let next = ends.into_iter().flatten().chain(self.next_look()).chain(self.refused.next_try()).min();
-            let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
-            let received = self.rounds.receive(requests, if self.postponed.is_empty() { patience } else { cold_keys::PAUSE });
+            let timeout = next.map_or(SLEEP_MAX, |next| next.saturating_duration_since(Instant::now()).min(SLEEP_MAX));
+            let received = self.rounds.receive(requests, if self.postponed.is_empty() { timeout } else { cold_keys::PAUSE });
             blocking::follow_cores(self);
             match received {
                 Ok(request) => cold_keys::admit(self, request),
@@ -488,6 +488,6 @@ const OK: &[u8] = b"+OK\r\n";
 /// Longest pause between two polls, after a slow one.
 const RING_LOOK_MAX: Duration = Duration::from_millis(200);
 /// Longest sleep of the thread, which applies when no deadline is pending.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// The slot in the ticket of a closed connection: no reply is sent.
 pub const GONE: u32 = u32::MAX;

@@ -16,11 +16,11 @@ use crate::node::redis::orders::NO_SWAP_IN_RING;
 use crate::runtime::shared::requests::{ChannelRequest, Pause};
 
 /// Pauses clients. If a pause is already in effect, the later deadline and the stricter mode apply.
-pub fn begin(transactions: &mut Transactions, pause: Pause, patience: Duration) {
+pub fn begin(transactions: &mut Transactions, pause: Pause, duration: Duration) {
     if pause == Pause::No {
         return end(transactions);
     }
-    let until = Instant::now() + patience.min(PATIENCE_MAX);
+    let until = Instant::now() + duration.min(DURATION_MAX);
     let (before, before_until) = transactions.paused.unwrap_or((pause, until));
     transactions.paused = Some((pause.max(before), until.max(before_until)));
     transactions.waiters().is_all_claimed = true;
@@ -78,4 +78,4 @@ const BUSY: &[u8] = b"-TRYAGAIN requests of other clients take long; nothing was
 /// Number of polls of the cores before a swap is abandoned: about a second.
 const LOOKS_MAX: u64 = 100;
 /// Longest pause: a hundred years.
-const PATIENCE_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);

@@ -24,7 +24,7 @@ use crate::call::images::Images;
 use crate::call::{Event, Protocol, Registry};
 use crate::command::{Call, Command, Value, Verb};
 use crate::key::{Key, KeyName};
-use crate::node::control::{Cores, patiently, upstream_writes};
+use crate::node::control::{Cores, await_answer, upstream_writes};
 use crate::protocol::{Head, resp};
 use crate::runtime::core::Core;
 use crate::runtime::core::askers::{LongReplies, Terms};
@@ -65,7 +65,7 @@ pub(super) fn execute(
             transactions.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
             Ran::Answered(bytes)
         }
-        Ok(Outcome::Waits(patience_ms, nothing)) => Ran::Waits(patience_ms, nothing),
+        Ok(Outcome::Waits(timeout_ms, nothing)) => Ran::Waits(timeout_ms, nothing),
         Err(line) => Ran::Answered(line),
     }
 }
@@ -159,7 +159,7 @@ impl Nodes for Holder<'_, '_> {
         let (mut replies, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter().peekable());
         while requests.peek().is_some() {
             let asked: Vec<_> = requests.by_ref().take(UNDER_WAY_MAX).map(send).collect();
-            replies.extend(asked.iter().map(|reply| patiently(reply).unwrap_or_default()));
+            replies.extend(asked.iter().map(|reply| await_answer(reply).unwrap_or_default()));
         }
         replies
     }
@@ -223,7 +223,7 @@ pub fn keep(
 fn ask_all(cores: &Cores, registry: &Registry, keys: &BTreeMap<KeyName, usize>, questions: &[Question]) -> Vec<Vec<u8>> {
     let ask = |question: &Question| ask(cores, registry, keys.get(&question.key).copied().unwrap_or(0), question);
     let asked: Vec<_> = questions.iter().map(ask).collect();
-    asked.iter().map(|answer| patiently(answer).unwrap_or_default()).collect()
+    asked.iter().map(|answer| await_answer(answer).unwrap_or_default()).collect()
 }
 
 /// Sends a request on one key through the key's core, which forwards it to the coordinator.

@@ -43,14 +43,14 @@ impl Fronts {
         }
         let (written, mut removals) = (table.next_written(unix_ms()), Vec::new());
         for front in table.records().filter(|record| record.is_front && !record.state.is_terminal()) {
-            let patience_ms = match gossip.reach(&front.id) {
+            let timeout_ms = match gossip.reach(&front.id) {
                 Reach::Up | Reach::Suspect => continue,
                 Reach::Down => after_ms,
                 Reach::Unknown => after_ms.max(UNHEARD_MS_MIN),
             };
             let since = before.get(front.id.as_str()).copied().unwrap_or(at);
             self.silent_since.insert(front.id.to_string(), since);
-            if at - since >= patience_ms {
+            if at - since >= timeout_ms {
                 // Stamps that differ let the table forget the records one by one.
                 let written = Written(written.0 + removals.len() as u64);
                 removals.push(Record { state: State::Removed, is_moving: false, written, ..front.clone() });

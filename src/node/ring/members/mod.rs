@@ -73,7 +73,7 @@ use crate::time::Monotonic;
 /// How often the cores are asked how far they are, while a change of this node is under way.
 const LOOK: Duration = Duration::from_millis(50);
 /// The same of a node that is alone: whoever joins it says so.
-const LONE_LOOK: Duration = Duration::from_secs(1);
+const STANDALONE_LOOK: Duration = Duration::from_secs(1);
 /// How often a table is compared with that of another node: where gossip tells of tables that differ, and where it does not.
 const COMPARE_MS: u64 = 60_000;
 const COMPARE_ALONE_MS: u64 = 5000;
@@ -241,7 +241,7 @@ impl Members {
                     Err(_) => self.gossip = None,
                 },
                 recv(answers) -> compared => compared.into_iter().for_each(|compared| self.compared(compared)),
-                default(if self.view.is_some() { LOOK } else { LONE_LOOK }) => {}
+                default(if self.view.is_some() { LOOK } else { STANDALONE_LOOK }) => {}
             }
             self.look();
         }

@@ -109,7 +109,7 @@ fn operator(cores: Cores, request: MembersRequest) -> Asker {
 
 /// Has the node at an address obey, on a thread.
 fn pass_on(members: &Members, address: String, words: String, on_answer: OnAnswer) {
-    let client = members.client.with_patience(ORDER_WAIT);
+    let client = members.client.with_timeout(ORDER_WAIT);
     let run = move || {
         on_answer(match client.call(&address, Request::Order(words.as_bytes())) {
             Ok(PeerReply::Text(text)) => Ok(text),

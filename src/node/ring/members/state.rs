@@ -109,7 +109,7 @@ impl RingState {
         self.keeps_data.load(Ordering::Relaxed) && self.view().is_some_and(|view| down_count >= view.ring.redundancy())
     }
 
-    /// The view; `None` on a lone node.
+    /// The view; `None` on a standalone node.
     pub fn view(&self) -> Option<Arc<View>> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

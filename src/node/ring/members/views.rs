@@ -1,6 +1,6 @@
 //! From the member table to the view that the cores route by.
 //!
-//! Lives here: installing a view, and a lone node's first one. Not here: a view's contents (`cluster::view`).
+//! Lives here: installing a view, and a standalone node's first one. Not here: a view's contents (`cluster::view`).
 
 use std::sync::Arc;
 

@@ -61,8 +61,8 @@ impl Health {
         }
         self.has_served |= status.count(GroupStatus::serves) > 0;
         let has_joined = |group: &GroupStatus| {
-            let patience_ms = if group.is_awaited { EMPTY_PATIENCE_MS } else { PATIENCE_MS };
-            group.is_settled || (group.lacks_host && self.age_ms >= patience_ms)
+            let timeout_ms = if group.is_awaited { EMPTY_TIMEOUT_MS } else { TIMEOUT_MS };
+            group.is_settled || (group.lacks_host && self.age_ms >= timeout_ms)
         };
         let hosted = status.mask(|group| group.is_hosted);
         self.joined |= status.mask(has_joined) & hosted;
@@ -79,17 +79,17 @@ impl Health {
 
     /// Whether this node has waited long enough for a leader to ask why there is none.
     pub fn may_be_first(&self) -> bool {
-        !self.has_served && self.age_ms >= PATIENCE_MS
+        !self.has_served && self.age_ms >= TIMEOUT_MS
     }
 
     /// Whether a node that has lost its replicas has waited long enough for unreachable hosts.
     pub fn has_waited_long(&self) -> bool {
-        self.age_ms >= EMPTY_PATIENCE_MS
+        self.age_ms >= EMPTY_TIMEOUT_MS
     }
 
     /// The number of groups that have had no leader for longer than a request's timeout.
     pub fn leaderless_count(&self) -> usize {
-        self.troubles_ms.iter().filter(|[leaderless_ms, _]| *leaderless_ms >= PATIENCE_MS).count()
+        self.troubles_ms.iter().filter(|[leaderless_ms, _]| *leaderless_ms >= TIMEOUT_MS).count()
     }
 
     pub fn findings(&self) -> Vec<Finding> {
@@ -111,7 +111,7 @@ impl Health {
         );
         let owed = (status.mask(|group| group.is_hosted) & !self.joined).count_ones() as usize;
         say(owed > 0, (false, !is_spared), format!("this node has not joined {} yet", counted(owed)));
-        let is_short = |[leaderless_ms, unsettled_ms]: &&[u64; 2]| *leaderless_ms < PATIENCE_MS && *unsettled_ms >= PATIENCE_MS;
+        let is_short = |[leaderless_ms, unsettled_ms]: &&[u64; 2]| *leaderless_ms < TIMEOUT_MS && *unsettled_ms >= TIMEOUT_MS;
         let short = self.troubles_ms.iter().filter(is_short).count();
         say(
             short > 0,
@@ -134,9 +134,9 @@ pub(in crate::node) fn leaderless_text(count: usize) -> String {
 
 /// How long a group may lack a leader or a replica before that is reported, and how long a start waits for unreachable hosts, in
 /// milliseconds.
-const PATIENCE_MS: u64 = 5000;
+const TIMEOUT_MS: u64 = 5000;
 /// How long a node that has lost its replicas waits for unreachable hosts, in milliseconds: they may be waiting for its readiness.
-const EMPTY_PATIENCE_MS: u64 = 600_000;
+const EMPTY_TIMEOUT_MS: u64 = 600_000;
 /// The time between two polls counts as at most this many milliseconds.
 const STEP_MS_MAX: u64 = 1000;
 /// The Raft thread counts as stuck once it has missed this many polls, each with a timeout of one second.

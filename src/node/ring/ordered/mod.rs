@@ -36,9 +36,9 @@ use crate::ordered::{GroupStatus, Status};
 pub(in crate::node) const WORD: &str = "ordered";
 
 /// Polls this node's keyspace, and records the status in its health. `None` without an ordered database, or if the Raft thread
-/// does not answer within the timeout `patience`.
-pub(in crate::node) fn look(cores: &Cores, published: &RingState, patience: Duration) -> Option<Arc<Status>> {
-    let status = Arc::new(cores.shared.services.ordered.get()?.ask(patience, |thread| thread.keyspace.status())?);
+/// does not answer within `timeout`.
+pub(in crate::node) fn look(cores: &Cores, published: &RingState, timeout: Duration) -> Option<Arc<Status>> {
+    let status = Arc::new(cores.shared.services.ordered.get()?.ask(timeout, |thread| thread.keyspace.status())?);
     published.health().handle_status(status.clone(), cores.shared.clock.at());
     Some(status)
 }
@@ -52,7 +52,7 @@ pub(super) fn waits_for(cores: &Cores, published: &RingState, looks: u32) -> Vec
     let (me, mut leaderless, mut unsettled) = (roll::own_id(published), u64::MAX, u64::MAX);
     for number in 0..looks {
         std::thread::sleep(if number == 0 { Duration::ZERO } else { LOOK_PAUSE });
-        let Some(status) = look(cores, published, LOOK_PATIENCE) else {
+        let Some(status) = look(cores, published, LOOK_TIMEOUT) else {
             return vec![format!("{me} is too busy to report on its ordered groups")];
         };
         if status.is_halted {
@@ -116,7 +116,7 @@ fn obey(cores: &Cores, published: &RingState, order: &Words) -> Result<String, S
         [] => json!(Overview::with_table(&Roll::call(cores, published)?)),
         ["recover"] => json!(recovery::recover(cores, published, order)?),
         // These two come from other nodes.
-        ["tell"] => json!(*look(cores, published, LOOK_PATIENCE).ok_or(BUSY)?),
+        ["tell"] => json!(*look(cores, published, LOOK_TIMEOUT).ok_or(BUSY)?),
         ["found", foundings] if !order.is_plan => json!(recovery::found_as_told(cores, foundings)?),
         _ => return Err("the commands for ordered groups are `ordered` and `ordered recover`".into()),
     };
@@ -129,6 +129,6 @@ pub(in crate::node) fn counted(count: usize) -> String {
 }
 
 /// Timeout of a poll of the Raft thread; shorter than another node's timeout for this one.
-pub(in crate::node) const LOOK_PATIENCE: Duration = Duration::from_secs(1);
+pub(in crate::node) const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two polls: leaders announce ten times a second which groups are settled.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);

@@ -174,7 +174,7 @@ fn found_at(cores: &Cores, published: &RingState, founder: &Answer, foundings: &
         return Some(found(cores, foundings));
     };
     let order = format!("ordered found {}", serde_json::to_string(foundings).ok()?);
-    let client = published.rpc_client()?.with_patience(FOUNDING_PATIENCE);
+    let client = published.rpc_client()?.with_timeout(FOUNDING_TIMEOUT);
     client.call(address, Request::Order(order.as_bytes())).ok()?.json()
 }
 
@@ -193,7 +193,7 @@ pub(super) fn found_as_told(cores: &Cores, text: &str) -> Result<Vec<u8>, String
 fn found(cores: &Cores, foundings: &[Founding]) -> Vec<u8> {
     let ask = |&founding: &Founding| {
         let ordered = cores.shared.services.ordered.get()?;
-        ordered.ask(FOUNDING_PATIENCE, move |thread| founding.apply(&mut thread.keyspace).then_some(founding.group))
+        ordered.ask(FOUNDING_TIMEOUT, move |thread| founding.apply(&mut thread.keyspace).then_some(founding.group))
     };
     foundings.iter().map_while(ask).flatten().collect()
 }
@@ -204,7 +204,7 @@ const LOSSES: &str =
 /// Twice the time within which a leader without a quorum steps down.
 const RESIGNATION: Duration = Duration::from_secs(2);
 /// Timeout of a request to a founder; shorter than the timeout of `pbcache ring`.
-const FOUNDING_PATIENCE: Duration = Duration::from_secs(25);
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[cfg(test)]
 mod tests {

@@ -82,7 +82,7 @@ impl Roll {
             let reply = client.call(&entry.address, Request::Order(b"ordered tell")).ok()?;
             reply.json().filter(|status: &Status| status.node == Node::of(&entry.id))
         });
-        let own = look(cores, published, OWN_PATIENCE)?;
+        let own = look(cores, published, OWN_TIMEOUT)?;
         let (names, count) = (Names::new(published, &own), own.groups.len());
         let mut roll =
             Self { answers: vec![Answer { id: own_id(published), address: None, status: own }], silent: Vec::new(), names };
@@ -141,7 +141,7 @@ impl Roll {
 }
 
 /// Timeout for this node's keyspace, without whose status there is nothing to report.
-const OWN_PATIENCE: Duration = Duration::from_secs(5);
+const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -88,7 +88,7 @@ pub(crate) enum Scope {
 }
 
 impl Standing {
-    /// Finds out. Blocks for a quarter of a second, and for the caller's patience where a member stands still.
+    /// Finds out. Blocks for a quarter of a second, and for the caller's timeout where a member stands still.
     pub fn find(cores: &Cores, published: &RingState, scope: Scope) -> Self {
         let waits_for = waits_for(cores, published, scope);
         let settled = waits_for.is_empty();

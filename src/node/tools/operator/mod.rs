@@ -41,9 +41,9 @@ const WAIT_DEFAULT_S: u64 = 60;
 /// How often it asks.
 const WAIT_LOOK: Duration = Duration::from_millis(200);
 /// Longest wait for an answer: the node that is asked may ask others first.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The same where it is to do something: longer than it waits itself for the node that it passes the order on to.
-const ORDER_PATIENCE: Duration = Duration::from_secs(40);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
 /// memcached's port.
 const PORT_DEFAULT: u16 = 11211;
 
@@ -111,7 +111,7 @@ fn prepare(mut arguments: Arguments) -> Result<Request, String> {
     let file = arguments.secret_file.as_deref();
     let secret = secret::read_file(file).map_err(|error| error.0)?;
     let literal_key = file.and_then(|file| secret::read_literally(file).ok()).as_deref().map(key_of);
-    let caller = rpc::visitor(arguments.cluster_name.clone(), secret.as_deref(), PATIENCE)?;
+    let caller = rpc::visitor(arguments.cluster_name.clone(), secret.as_deref(), TIMEOUT)?;
     Ok(Request { arguments, caller, literal_key })
 }
 
@@ -155,9 +155,9 @@ fn ask(request: &Request, order: &str) -> Result<Value, Trouble> {
         .first()
         .is_some_and(|word| ["status", "log", "pins", "settings", "wait", "shrink"].contains(&word.as_str()));
     let is_about_groups = request.arguments.order.first().is_some_and(|word| word == "ordered");
-    let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
+    let timeout = if is_question { TIMEOUT } else { ORDER_TIMEOUT };
     let ask = |caller: &Caller| {
-        let client = RpcClient::outside_node(Caller { patience, ..caller.clone() });
+        let client = RpcClient::outside_node(Caller { patience: timeout, ..caller.clone() });
         client.call(&request.arguments.node, rpc::Request::Order(order.as_bytes()))
     };
     match ask(&request.caller)

@@ -26,7 +26,7 @@ pub struct Sample {
     pub node: Value,
     /// `/api/v1/ring`.
     pub ring: Value,
-    /// `/api/v1/nodes`; null on a lone node.
+    /// `/api/v1/nodes`; null on a standalone node.
     pub nodes: Value,
     /// Figures of this second.
     pub now: Value,

@@ -61,7 +61,7 @@ pub(super) fn ask(request: &mut Request<'_, '_>, question: &Question<'_>, words:
 
 /// `WAIT numreplicas timeout`. Outside an ordered database the writes to the cache count too. `None` for words that the node refuses.
 fn confirm(request: &mut Request<'_, '_>, is_selected: bool, words: &[&[u8]]) -> Option<Outcome> {
-    let [Some(_), Some(patience_ms @ 0..)] = <[&[u8]; 2]>::try_from(words).ok()?.map(parse_integer) else { return None };
+    let [Some(_), Some(timeout_ms @ 0..)] = <[&[u8]; 2]>::try_from(words).ok()?.map(parse_integer) else { return None };
     let context = &request.context;
     let ring = context.shard.cluster.as_ref().filter(|cluster| cluster.options.ack != Ack::One);
     let of_cache = ring.map_or(0, |cluster| cluster.view.ring.redundancy().min(cluster.view.nodes.len()).saturating_sub(1));
@@ -71,7 +71,7 @@ fn confirm(request: &mut Request<'_, '_>, is_selected: bool, words: &[&[u8]]) ->
         groups: memory.map_or(0, |memory| memory.written).max(1),
         hasty_since: memory.and_then(|memory| memory.written_at).filter(|_| is_hasty).unwrap_or(Monotonic::NEVER),
         copies_count: if is_selected { u8::MAX } else { of_cache as u8 },
-        deadline: if patience_ms == 0 { Monotonic::NEVER } else { context.at + patience_ms as u64 },
+        deadline: if timeout_ms == 0 { Monotonic::NEVER } else { context.at + timeout_ms as u64 },
     };
     Some(begin(request, Task::Confirm(confirmation)))
 }

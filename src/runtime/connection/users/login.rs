@@ -42,13 +42,13 @@ pub(super) fn log_in(passage: &mut Passage<'_, '_>, credentials: Credentials<'_>
     }
     users(passage.context).logins.fetch_add(1, Relaxed);
     passage.client.gate.open_in = 0;
-    let is_stranger = passage.account().is_none() || passage.client.session.is_http();
+    let is_unauthenticated = passage.account().is_none() || passage.client.session.is_http();
     let login = &mut passage.client.session.login;
     if let Some(account) = account {
         (login.user, login.failures, login.is_spared, login.is_known) = (account.id, 0, false, true);
         return Verdict::Accepted;
     }
-    login.failures += u8::from(is_stranger);
+    login.failures += u8::from(is_unauthenticated);
     // An unknown name may be a password in the wrong place.
     let name = credentials.name.and_then(|name| table.named(name)).map_or("(unknown)", |account| &account.name);
     passage.note(Reason::Auth, "auth", b"AUTH", name);

@@ -47,7 +47,7 @@ fn judge(
     long: Option<(Session, Stop)>,
     input: &[u8],
 ) -> Passed {
-    let Some(account) = passage.account() else { return pass_stranger(passage, before, step, input) };
+    let Some(account) = passage.account() else { return pass_unauthenticated(passage, before, step, input) };
     let (framing, consumed, is_read) = match &step {
         Step::Command { command, framing, consumed } if !allows(passage, account, command, framing) => {
             (framing, *consumed, matches!(command.verb, Verb::Get(_)))
@@ -70,7 +70,7 @@ fn judge(
 }
 
 /// Handles the step of a client that has not logged in.
-fn pass_stranger(passage: &mut Passage<'_, '_>, before: &Session, step: Step<'_>, input: &[u8]) -> Passed {
+fn pass_unauthenticated(passage: &mut Passage<'_, '_>, before: &Session, step: Step<'_>, input: &[u8]) -> Passed {
     let is_binary = passage.client.session.is_binary();
     let (framing, consumed, line) = match step {
         Step::Incomplete { needed } if needed > INPUT_SHORT_BYTES => return (0, Some(Stop::Close)),

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub(super) use self::redis::answer;
 pub(in crate::runtime) use self::review::{dismiss, is_dismissed, review_all};
-pub(in crate::runtime) use self::unauthenticated::overdue_strangers;
+pub(in crate::runtime) use self::unauthenticated::overdue_logins;
 use super::client::{ClientState, Requester};
 use super::dispatch::Outcome;
 use super::fast_path;
@@ -115,7 +115,7 @@ pub(super) fn run(
         return Some(Stop::Close);
     }
     let stop = Passage { client, requester, context, output, table: &table }.run(input, at, output_start);
-    client.input.set_stranger(unauthenticated::is_stranger(client, &table), context);
+    client.input.set_unauthenticated(unauthenticated::is_unauthenticated(client, &table), context);
     client.gate.table = (client.gate.open_in != table.epoch).then_some(table);
     stop
 }

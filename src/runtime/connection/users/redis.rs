@@ -32,9 +32,9 @@ enum Judgement<'t> {
 
 /// Executes or rejects the step at the front of the input.
 pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
-    let is_stranger = passage.account().is_none();
+    let is_unauthenticated = passage.account().is_none();
     let unseen = passage.client.session;
-    let judgement = match preview::preview(&mut passage.client.session, input, is_stranger) {
+    let judgement = match preview::preview(&mut passage.client.session, input, is_unauthenticated) {
         Preview::Request { words, is_line, count } => with_words(words, is_line, |words| {
             let judgement = judge(passage, words, count);
             redirect(passage, words, &judgement).unwrap_or(judgement)
@@ -67,7 +67,7 @@ pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
             (_, step) if is_error(&step) && !preview::is_between_keys(&passage.client.session) => {
                 return refuse(passage, &step);
             }
-            _ => (if is_stranger { NO_AUTH } else { "NOPERM this command is not known to the table of users" }).into(),
+            _ => (if is_unauthenticated { NO_AUTH } else { "NOPERM this command is not known to the table of users" }).into(),
         },
     };
     passage.client.session.return_to(before.mark());

@@ -1,4 +1,4 @@
-//! Times out unauthenticated connections ("strangers"): clients that have not logged in, and callers that have not finished the
+//! Times out unauthenticated connections: clients that have not logged in, and callers that have not finished the
 //! handshake between nodes.
 //!
 //! A sweep counts their time once a second, and received bytes do not reset it. The count is in the session, so it moves with the
@@ -20,7 +20,7 @@ use crate::runtime::os::clock::hastened;
 use crate::users::{Login, Table, UserId};
 
 /// Whether a client may do nothing but log in, and has never done so.
-pub(super) fn is_stranger(client: &ClientState, table: &Table) -> bool {
+pub(super) fn is_unauthenticated(client: &ClientState, table: &Table) -> bool {
     let login = &client.session.login;
     login.user == UserId::NOBODY
         && !login.is_known
@@ -30,7 +30,7 @@ pub(super) fn is_stranger(client: &ClientState, table: &Table) -> bool {
 
 /// Adds one second to each unauthenticated connection of a core, and returns those that must be closed. Call it once a second. A
 /// core without passwords and without callers examines no connection.
-pub(in crate::runtime) fn overdue_strangers(
+pub(in crate::runtime) fn overdue_logins(
     connections: &mut Slab<Connection>,
     context: &Context,
     may_have_callers: bool,
@@ -40,8 +40,8 @@ pub(in crate::runtime) fn overdue_strangers(
         return overdue;
     }
     for (id, connection) in connections {
-        let (login, patience) = match &mut connection.conversation {
-            Conversation::Client(client) if !is_stranger(client, &table) => continue,
+        let (login, timeout) = match &mut connection.conversation {
+            Conversation::Client(client) if !is_unauthenticated(client, &table) => continue,
             // The replies to a login fit into any socket buffer. These unsent ones would take memory from items.
             Conversation::Client(client) if connection.unsent => (&mut client.session.login, Duration::from_secs(1)),
             Conversation::Client(client) => (&mut client.session.login, hastened(LOGIN_TIMEOUT)),
@@ -49,7 +49,7 @@ pub(in crate::runtime) fn overdue_strangers(
             Conversation::Node(_) => continue,
         };
         login.stranger_s = login.stranger_s.saturating_add(1);
-        overdue.extend((Duration::from_secs(login.stranger_s.into()) > patience).then_some(id as u32));
+        overdue.extend((Duration::from_secs(login.stranger_s.into()) > timeout).then_some(id as u32));
     }
     overdue
 }

@@ -40,7 +40,7 @@ pub(super) enum Ending {
     /// A read of streams has found nothing. Its client waits with this command, whose `$` are ids now.
     Reader {
         command: Blocking,
-        patience_ms: Option<u64>,
+        timeout_ms: Option<u64>,
         nothing: Vec<u8>,
     },
     /// Of the keys of a `WATCH`.
@@ -130,7 +130,7 @@ impl Holder {
     async fn read_streams(&mut self, mut command: Blocking) -> Ending {
         let (registry, now_ms) = (self.registry, self.shared.clock.now().unix_ms);
         match stream_reads::try_first(self, registry, &mut command, now_ms).await {
-            Some(Outcome::Waits(patience_ms, nothing)) => Ending::Reader { command, patience_ms, nothing },
+            Some(Outcome::Waits(timeout_ms, nothing)) => Ending::Reader { command, timeout_ms, nothing },
             outcome => outcome.map_or(Ending::NotTaken, Ending::Done),
         }
     }

@@ -257,11 +257,11 @@ impl Core {
             Ending::NotTaken => return self.leave_to_thread(job.request),
             Ending::Versions(versions) => self.add_watches(&job, versions).to_vec(),
             Ending::Failed(failure) => cross_node.fail(failure),
-            Ending::Reader { command, patience_ms, nothing } => return self.park(ticket, command, patience_ms, nothing),
-            Ending::Done(Outcome::Waits(patience_ms, nothing)) if job.may_wait() => {
+            Ending::Reader { command, timeout_ms, nothing } => return self.park(ticket, command, timeout_ms, nothing),
+            Ending::Done(Outcome::Waits(timeout_ms, nothing)) if job.may_wait() => {
                 return match &job.waiter {
-                    Some(ForWaiter { result, .. }) => _ = result.send(Attempted::Ran(Outcome::Waits(patience_ms, nothing))),
-                    None => self.park(ticket, Blocking::new(registry, job.into_batch()), patience_ms, nothing),
+                    Some(ForWaiter { result, .. }) => _ = result.send(Attempted::Ran(Outcome::Waits(timeout_ms, nothing))),
+                    None => self.park(ticket, Blocking::new(registry, job.into_batch()), timeout_ms, nothing),
                 };
             }
             Ending::InPieces(body) => {
@@ -307,10 +307,10 @@ impl Core {
     }
 
     /// Lets the transaction thread begin the wait of a client whose first attempt has found nothing.
-    fn park(&mut self, ticket: Ticket, command: Blocking, patience_ms: Option<u64>, nothing: Vec<u8>) {
+    fn park(&mut self, ticket: Ticket, command: Blocking, timeout_ms: Option<u64>, nothing: Vec<u8>) {
         let client = Client { core: self.id(), ticket };
         if blocking::is_there(self, ticket) {
-            self.shared().services.waiters().newcomers.push(Waiter::new(client, command, patience_ms, nothing));
+            self.shared().services.waiters().newcomers.push(Waiter::new(client, command, timeout_ms, nothing));
             self.show_table_to_thread();
         }
     }

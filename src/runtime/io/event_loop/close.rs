@@ -115,7 +115,7 @@ impl Pump {
         }
         let (serves_http, has_callers) =
             (std::mem::take(&mut self.core.context.serves_http), std::mem::take(&mut self.has_callers));
-        for id in users::overdue_strangers(&mut self.core.connections, &self.core.context, has_callers) {
+        for id in users::overdue_logins(&mut self.core.connections, &self.core.context, has_callers) {
             self.core.context.shard.counters.idle_kicks += 1;
             self.close_now(id, CloseReason::IdleTimeout);
         }
@@ -126,8 +126,8 @@ impl Pump {
             let Some(socket) = &self.sockets[id as usize] else { continue };
             let connection = self.core.connections.get(id as usize);
             self.has_callers |= !socket.outgoing && connection.is_some_and(|connection| connection.is_peer());
-            let patience_s = connection.map_or(0, |connection| connection.patience_s(self.idle_timeout_s));
-            if patience_s > 0 && socket.active_s.saturating_add(patience_s) <= second {
+            let timeout_s = connection.map_or(0, |connection| connection.patience_s(self.idle_timeout_s));
+            if timeout_s > 0 && socket.active_s.saturating_add(timeout_s) <= second {
                 self.core.context.shard.counters.idle_kicks += 1;
                 self.close_now(id, CloseReason::IdleTimeout);
             } else if connection.is_some_and(|connection| connection.is_http()) {

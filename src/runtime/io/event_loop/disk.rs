@@ -23,7 +23,7 @@ use crate::runtime::os::uring::{Mark, Op};
 
 static TICK_TIME: Delay = Delay::new(TICK);
 /// A stop waits this long for the requests of the flash tier. No acknowledged write depends on them.
-const FLASH_PATIENCE: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
+const FLASH_TIMEOUT: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
 
 /// The jobs that are in flight in the io_uring.
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Pump {
                     self.handle_completion(completion);
                 }
             }
-            if self.transfers.jobs.is_empty() && (self.transfers.asks.is_empty() || start.elapsed() > FLASH_PATIENCE) {
+            if self.transfers.jobs.is_empty() && (self.transfers.asks.is_empty() || start.elapsed() > FLASH_TIMEOUT) {
                 return Ok(());
             }
             self.driver.enter(1, self.transfers.jobs.is_empty().then_some(TICK))?;

@@ -71,7 +71,7 @@ impl Pump {
             Drain::new(at)
         });
         let (takes_requests, out_of_time) = (at < drain.requests_end, at >= drain.deadline);
-        let lost_patience = at >= drain.deadline + REAP_MS_MAX;
+        let is_overdue = at >= drain.deadline + REAP_MS_MAX;
         match drain.stage {
             Stage::Listening if at >= drain.listeners_end => {
                 drain.stage = Stage::ShutDown;
@@ -91,7 +91,7 @@ impl Pump {
         let gone = self.sockets.iter().all(Option::is_none) && self.dying_sends.is_empty();
         // The order of the loads matters: a core counts a connection before it stops listening.
         let gone = gone && shared.listening.load(Acquire) == 0 && shared.services.open() == 0;
-        gone || lost_patience
+        gone || is_overdue
     }
 
     fn cancel_accepts(&mut self) {

@@ -86,7 +86,7 @@ impl Survey {
             }),
             () if overview::peer_now(facts, &view, &snapshots, node.peer).is_away() => {
                 // Idle links do not notice a return. A member that is still gone must not hold the survey up.
-                ask(&client.with_patience(PATIENCE), &node.entry.address, &view_id)
+                ask(&client.with_timeout(PATIENCE), &node.entry.address, &view_id)
             }
             () => ask(client, &node.entry.address, &view_id),
         });

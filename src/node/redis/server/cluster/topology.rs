@@ -62,7 +62,7 @@ pub(in crate::node) struct Candidacy {
 
 /// The kind of port that a client has connected to. It is sent to the same kind on other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node::redis::server) enum Door {
+pub(in crate::node::redis::server) enum PortKind {
     Main,
     Redis,
     Tls,
@@ -121,9 +121,9 @@ enum Reply {
 
 /// A client's question about the topology, with all that another thread needs to answer it.
 pub(in crate::node::redis::server) struct Survey {
-    pub door: Door,
+    pub port_kind: PortKind,
     /// Name and address of this node for as long as it is alone.
-    lone: (String, String),
+    standalone: (String, String),
 }
 
 impl Card {
@@ -145,15 +145,15 @@ impl Card {
         }
     }
 
-    /// Where the clients of a door find the node that has this card and this address; `None` if they cannot.
-    fn endpoint(&self, address: &str, door: Door) -> Option<(String, u16)> {
+    /// Where the clients of a kind of port find the node that has this card and this address; `None` if they cannot.
+    fn endpoint(&self, address: &str, port_kind: PortKind) -> Option<(String, u16)> {
         let (host, port) = address.rsplit_once(':')?;
         let main_port = port.parse().ok().filter(|_| self.has_main_port);
-        let port = match door {
-            Door::Main => self.announced_port.or(main_port).or(self.redis_port),
-            Door::Redis => self.announced_port.or(self.redis_port).or(main_port),
-            Door::Tls => self.tls_port,
-            Door::Sentinel => {
+        let port = match port_kind {
+            PortKind::Main => self.announced_port.or(main_port).or(self.redis_port),
+            PortKind::Redis => self.announced_port.or(self.redis_port).or(main_port),
+            PortKind::Tls => self.tls_port,
+            PortKind::Sentinel => {
                 let own_port = self.sentinel.as_ref().and_then(|candidacy| candidacy.port);
                 self.announced_port.or(own_port).or(self.redis_port).or(main_port)
             }
@@ -177,7 +177,7 @@ pub(in crate::node::redis::server) fn called_by(descriptor: i32) -> Option<Socke
     sockets::figures(descriptor)?.listener.split_once(':')?.1.parse().ok()
 }
 
-impl Door {
+impl PortKind {
     /// Of a client that has connected to `called`, or to a unix socket.
     pub fn of(options: &Options, shared: &Shared, called: Option<SocketAddr>) -> Self {
         match called.map(|called| called.port()) {
@@ -190,26 +190,26 @@ impl Door {
 }
 
 impl Member {
-    /// The host and port for the clients of a door; `None` if the node has no port for them.
-    pub fn endpoint(&self, door: Door) -> Option<(String, u16)> {
-        self.card.endpoint(&self.address, door)
+    /// The host and port for the clients of a kind of port; `None` if the node has no port for them.
+    pub fn endpoint(&self, port_kind: PortKind) -> Option<(String, u16)> {
+        self.card.endpoint(&self.address, port_kind)
     }
 }
 
 impl Survey {
-    /// For a client that has connected to `called`, or to a unix socket. `lone_name` names a node that has no id.
-    pub fn new(options: &Options, shared: &Shared, called: Option<SocketAddr>, lone_name: &str) -> Self {
-        let door = Door::of(options, shared, called);
+    /// For a client that has connected to `called`, or to a unix socket. `standalone_name` names a node that has no id.
+    pub fn new(options: &Options, shared: &Shared, called: Option<SocketAddr>, standalone_name: &str) -> Self {
+        let port_kind = PortKind::of(options, shared, called);
         let listening = options.addresses.first().copied().unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         let mut own = match called {
-            Some(called) if door == Door::Main => called,
+            Some(called) if port_kind == PortKind::Main => called,
             Some(called) => SocketAddr::new(called.ip(), listening.port()),
             None => listening,
         };
         own.set_ip(if own.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { own.ip().to_canonical() });
         let advertised = options.advertise.as_deref().map(|host| crate::node::options::with_port(host, listening.port()));
-        let name = options.node_id.as_deref().or(advertised.as_deref()).unwrap_or(lone_name).into();
-        Self { door, lone: (name, advertised.unwrap_or_else(|| own.to_string())) }
+        let name = options.node_id.as_deref().or(advertised.as_deref()).unwrap_or(standalone_name).into();
+        Self { port_kind, standalone: (name, advertised.unwrap_or_else(|| own.to_string())) }
     }
 
     /// This node with its `own` card, and the living owners that answer `request` with one, in the order of their ids. Waits for
@@ -223,7 +223,7 @@ impl Survey {
         age_max: impl Fn(&str) -> Duration,
     ) -> Vec<Member> {
         let Some((view, client)) = keyspace.published.view().zip(keyspace.rpc_client()) else {
-            let (name, address) = self.lone.clone();
+            let (name, address) = self.standalone.clone();
             return vec![Member { id: id_of(&name), address, card: own, is_me: true, is_owner: true, peer: None }];
         };
         let found = cards.of(&live_owners(keyspace, &view), &client, request, age_max);
@@ -240,7 +240,7 @@ impl Survey {
     pub(super) fn masters(&self, own: Card, keyspace: &Keyspace, cards: &Cards, age_max: Duration) -> Vec<Master> {
         let (mut masters, mut guest) = (Vec::new(), None);
         for member in self.members(own, keyspace, cards, Request::ClusterCard, |_| age_max) {
-            let Some((host, port)) = member.endpoint(self.door).or_else(|| member.is_me.then(Default::default)) else {
+            let Some((host, port)) = member.endpoint(self.port_kind).or_else(|| member.is_me.then(Default::default)) else {
                 continue;
             };
             let master = Master { host, port, slots: Vec::new(), member };
@@ -314,7 +314,7 @@ impl Cards {
             known.get(*address).is_none_or(|known| known.is_closed || known.asked.elapsed() >= age_max(address))
         };
         let stale: Vec<&str> = addresses.iter().copied().filter(is_stale).collect();
-        let client = client.with_patience(PATIENCE);
+        let client = client.with_timeout(TIMEOUT);
         for (address, answer) in stale.iter().zip(at_once(&stale, |address| ask(&client, address, request))) {
             // Slow is not down at once: slots that came and went with the load would upset a client's SCAN.
             let is_closed = matches!(answer, Reply::Closed);
@@ -335,7 +335,7 @@ fn ask(client: &RpcClient, address: &str, request: Request<'_>) -> Reply {
     match client.call(address, request) {
         Ok(PeerReply::Text(text)) => Reply::Card(serde_json::from_str(&text).unwrap_or(None)),
         Ok(refusal) if refusal.is_busy() => Reply::Late,
-        Err(_) if began.elapsed() >= PATIENCE => Reply::Late,
+        Err(_) if began.elapsed() >= TIMEOUT => Reply::Late,
         Err(AskError::Away(_)) => Reply::Closed,
         Ok(_) | Err(_) => Reply::Card(None),
     }
@@ -344,7 +344,7 @@ fn ask(client: &RpcClient, address: &str, request: Request<'_>) -> Reply {
 /// How long an answer is trusted.
 pub(in crate::node::redis::server) const CARD_AGE_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for another node: ioredis gives `CLUSTER SLOTS` one second.
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 /// Questions in a row that a node may miss and keep its slots.
 const MISSES_MAX: u32 = 2;
 
@@ -354,13 +354,14 @@ mod tests {
 
     /// Nodes of later releases must read these bytes.
     #[test]
-    fn a_card_keeps_its_bytes_and_tells_each_door_its_port() {
+    fn a_card_keeps_its_bytes_and_tells_each_kind_of_client_its_port() {
         let text = r#"{"host":null,"announced_port":null,"has_main_port":true,"redis_port":6379,"tls_port":null}"#;
         let card: Card = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&card).unwrap(), text);
-        let ports = [Door::Main, Door::Redis, Door::Tls].map(|door| card.endpoint("[fd00::1]:11211", door));
+        let ports =
+            [PortKind::Main, PortKind::Redis, PortKind::Tls].map(|port_kind| card.endpoint("[fd00::1]:11211", port_kind));
         assert_eq!(ports, [Some(("fd00::1".into(), 11211)), Some(("fd00::1".into(), 6379)), None]);
-        assert_eq!(Card { host: Some("a b\n".into()), ..card }.endpoint("h:1", Door::Main), None);
+        assert_eq!(Card { host: Some("a b\n".into()), ..card }.endpoint("h:1", PortKind::Main), None);
     }
 
     #[test]
@@ -371,6 +372,6 @@ mod tests {
         );
         let card: Card = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&card).unwrap(), text);
-        assert_eq!(card.endpoint("h:1", Door::Sentinel), Some(("h".into(), 26379)));
+        assert_eq!(card.endpoint("h:1", PortKind::Sentinel), Some(("h".into(), 26379)));
     }
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::topology::{self, Card, Cards, Door, Master, Member, Survey};
+use super::topology::{self, Card, Cards, Master, Member, PortKind, Survey};
 use crate::key::slots::{Placement, SLOTS_COUNT};
 use crate::node::control::rpc::Request;
 use crate::node::options::Options;
@@ -93,12 +93,16 @@ impl Watch {
     }
 
     fn addresses(&self, master: &Master) -> Addresses {
-        let doors = [(topology::tls_port(&self.keyspace.cores.shared), Door::Tls), (self.options.redis_port, Door::Redis)];
-        let for_port = |(own_port, door): (Option<u16>, Door)| {
-            let address = master.member.endpoint(door).map(|(host, port)| format!("{host}:{port}"));
+        let port_kinds =
+            [(topology::tls_port(&self.keyspace.cores.shared), PortKind::Tls), (self.options.redis_port, PortKind::Redis)];
+        let for_port = |(own_port, port_kind): (Option<u16>, PortKind)| {
+            let address = master.member.endpoint(port_kind).map(|(host, port)| format!("{host}:{port}"));
             Some(ForPort { own_port: own_port?, address })
         };
-        Addresses { main: format!("{}:{}", master.host, master.port), others: doors.into_iter().filter_map(for_port).collect() }
+        Addresses {
+            main: format!("{}:{}", master.host, master.port),
+            others: port_kinds.into_iter().filter_map(for_port).collect(),
+        }
     }
 }
 

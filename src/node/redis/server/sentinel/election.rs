@@ -24,7 +24,7 @@ use crate::node::control::rpc::Request;
 use crate::node::options::Options;
 use crate::node::redis::RedisState;
 use crate::node::redis::keyspace::Keyspace;
-use crate::node::redis::server::cluster::topology::{CARD_AGE_MAX, Candidacy, Card, Cards, Door, Member, Survey};
+use crate::node::redis::server::cluster::topology::{CARD_AGE_MAX, Candidacy, Card, Cards, Member, PortKind, Survey};
 use crate::node::ring::readiness;
 use crate::node::start::{StartError, start_thread};
 use crate::runtime::os::clock::unix_ms;
@@ -145,19 +145,19 @@ fn ready_since_ms(member: &Member) -> Option<u64> {
 }
 
 impl Roster {
-    /// The master for the clients of a door.
-    pub fn master(&self, door: Door) -> Option<Instance<'_>> {
-        self.candidates(door).next()
+    /// The master for the clients of a kind of port.
+    pub fn master(&self, port_kind: PortKind) -> Option<Instance<'_>> {
+        self.candidates(port_kind).next()
     }
 
     /// The master and its successors.
-    pub fn candidates(&self, door: Door) -> impl Iterator<Item = Instance<'_>> {
-        let door = if door == Door::Sentinel { Door::Redis } else { door };
-        self.ready().filter_map(move |member| Instance::at(member, door))
+    pub fn candidates(&self, port_kind: PortKind) -> impl Iterator<Item = Instance<'_>> {
+        let port_kind = if port_kind == PortKind::Sentinel { PortKind::Redis } else { port_kind };
+        self.ready().filter_map(move |member| Instance::at(member, port_kind))
     }
 
-    pub fn other_sentinels(&self, door: Door) -> impl Iterator<Item = Instance<'_>> {
-        self.0.iter().filter(|member| !member.is_me).filter_map(move |member| Instance::at(member, door))
+    pub fn other_sentinels(&self, port_kind: PortKind) -> impl Iterator<Item = Instance<'_>> {
+        self.0.iter().filter(|member| !member.is_me).filter_map(move |member| Instance::at(member, port_kind))
     }
 
     pub fn own_id(&self) -> &str {

@@ -39,7 +39,7 @@ use crate::call::batch::Batch;
 use crate::command::Call;
 use crate::engine::Engine;
 use crate::key::KeyName;
-use crate::node::control::patiently;
+use crate::node::control::await_answer;
 use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
 use crate::routing::{Reader, Ticket};
@@ -148,7 +148,7 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
             }
             deliver(transactions, client, &command, answer);
         }
-        Ran::Waits(patience_ms, nothing) => park(transactions, Waiter::new(client, command, patience_ms, nothing)),
+        Ran::Waits(timeout_ms, nothing) => park(transactions, Waiter::new(client, command, timeout_ms, nothing)),
     }
 }
 
@@ -404,7 +404,7 @@ fn kinds_of(transactions: &Transactions, keys: &[KeyName]) -> Vec<Option<Kind>> 
     if !transactions.is_ring() {
         return engines::look(transactions, keys, Engine::kind_of_name);
     }
-    keys.iter().map(|key| read_kind(transactions, &patiently(&ask_kind(transactions, key))?)).collect()
+    keys.iter().map(|key| read_kind(transactions, &await_answer(&ask_kind(transactions, key))?)).collect()
 }
 
 /// Sends `TYPE` to the coordinator of a key.

@@ -112,13 +112,13 @@ impl Rounds {
     }
 
     /// Waits for a request, and counts a reply to a round as a timeout.
-    pub fn receive(&self, requests: &Receiver<ControlRequest>, patience: Duration) -> Result<ControlRequest, RecvTimeoutError> {
+    pub fn receive(&self, requests: &Receiver<ControlRequest>, timeout: Duration) -> Result<ControlRequest, RecvTimeoutError> {
         if self.running.is_empty() {
-            return requests.recv_timeout(patience);
+            return requests.recv_timeout(timeout);
         }
         let mut select = self.select();
         select.recv(requests);
-        _ = select.ready_timeout(patience);
+        _ = select.ready_timeout(timeout);
         requests.recv_timeout(Duration::ZERO)
     }
 }

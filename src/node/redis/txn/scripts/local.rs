@@ -149,7 +149,7 @@ fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<Key
 /// Decides whether the disks of these cores take a request's writes, and waits while one is behind. No key may be locked meanwhile: the
 /// log may have to copy it before it has room again.
 fn await_disks(transactions: &Transactions, cores: &BTreeSet<usize>, precedence: Precedence) -> Result<(), Fault> {
-    let (services, mut patience) = (&transactions.cores.shared.services, local::Patience::new());
+    let (services, mut retries) = (&transactions.cores.shared.services, local::Retries::new());
     // A question would wait for a core's long script, so only the cores that report a hindrance get one.
     let is_hindered = |core: u16| services.sequencer.get().is_some_and(|sequencer| !sequencer.takes_writes(ShardId(core)));
     let is_asked = |core: u16| is_hindered(core) && !services.scripts.runs.is_busy(core);
@@ -158,7 +158,7 @@ fn await_disks(transactions: &Transactions, cores: &BTreeSet<usize>, precedence:
         let faults = engines::ask(transactions, asked.into_iter(), |engine, (), _| engine.may_write().err());
         match faults.into_iter().flatten().min_by_key(|fault| *fault == Fault::Busy) {
             Some(Fault::Busy) if precedence != Precedence::Newcomer => return Ok(()),
-            Some(Fault::Busy) if patience.waits_out(transactions, cores.iter().copied(), &Fault::Line(DISK_SLOW)) => {}
+            Some(Fault::Busy) if retries.waits_out(transactions, cores.iter().copied(), &Fault::Line(DISK_SLOW)) => {}
             Some(Fault::Busy) => return Err(Fault::Line(DISK_SLOW)),
             failure => return failure.map_or(Ok(()), Err),
         }
@@ -256,10 +256,10 @@ pub(super) fn ask_for_room(transactions: &Transactions, core: usize, database: u
         return Err(Fault::Line(BUSY));
     }
     let question = move |engine: &mut Engine, (), now| Some(engine.admit_bytes(bytes, database, now));
-    let mut patience = local::Patience::new();
+    let mut retries = local::Retries::new();
     loop {
         match engines::ask(transactions, once((core, ())), question).pop().flatten().unwrap_or(Err(Fault::Full)) {
-            Err(fault) if patience.waits_out(transactions, once(core), &fault) => {}
+            Err(fault) if retries.waits_out(transactions, once(core), &fault) => {}
             Err(Fault::Busy) => return Err(Fault::Full),
             room => return room,
         }

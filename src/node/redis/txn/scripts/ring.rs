@@ -74,7 +74,7 @@ fn command_by_command(
                 holder.transactions.events.append(&mut events);
                 return Ok(answer);
             }
-            Err(Failure::Trouble(Trouble::Changed)) if holder.elapsed_ms() < txn::PATIENCE_MS => {}
+            Err(Failure::Trouble(Trouble::Changed)) if holder.elapsed_ms() < txn::TIMEOUT_MS => {}
             Err(failure) => return Err(failure),
         }
     }
