@@ -150,8 +150,7 @@ def sync_seconds(folder: Path) -> float:
         file.write(mmap.mmap(-1, count * len(block)))
         file.seek(0)
         begun = time.monotonic()
-        for _ in range(count):
-            file.write(block)
+        file.writelines(block for _ in range(count))
         return (time.monotonic() - begun) / count
 
 
@@ -177,7 +176,7 @@ def always(bench: Bench) -> None:
         rounds = []
         for _ in range(bench.options.rounds):
             with ThreadPoolExecutor() as pool:
-                alone = list(pool.map(p99, [server, control]))[0]
+                alone, _ = pool.map(p99, [server, control])
                 writers = pool.submit(server.sets, sets, seconds + 0.3)
                 time.sleep(0.1)
                 beside, of_control = pool.map(p99, [server, control])

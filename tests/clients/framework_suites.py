@@ -71,7 +71,7 @@ def no_server(_command, _options):
 @contextlib.contextmanager
 def redis_cluster(command, options):
     def ask(port, *words):
-        return subprocess.run(["redis-cli", "-p", str(port), "cluster", *map(str, words)], capture_output=True, text=True).stdout
+        return subprocess.run(["redis-cli", "-p", str(port), "cluster", *map(str, words)], capture_output=True, text=True, check=False).stdout
 
     with three(f"{command} {options}"):
         for index, port in enumerate(PORTS):

@@ -44,9 +44,9 @@ class Example:
 def examples_of(page):
     text = page.read_text()
     # The README starts its node through cargo.
-    examples = [Example(f"pbcache {options.strip()} &") for options in re.findall(r"^cargo run .*--release -- ([^#\n]*)", text, re.M)]
+    examples = [Example(f"pbcache {options.strip()} &") for options in re.findall(r"^cargo run .*--release -- ([^#\n]*)", text, re.MULTILINE)]
     examples = examples if page.name == "README.md" else []
-    for block in re.findall(r"^```console\n(.*?)^```", text, re.M | re.S):
+    for block in re.findall(r"^```console\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         for line in block.splitlines():
             if line.startswith("$ "):
                 examples.append(Example(line[2:]))

@@ -10,6 +10,7 @@ import tempfile
 import threading
 import unittest
 from pathlib import Path
+from typing import ClassVar
 
 from chart_cluster import CHART, NAMESPACE, helm, render
 
@@ -30,8 +31,8 @@ VOLUMES = {"configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persiste
 class ApiServer(http.server.BaseHTTPRequestHandler):
     """As much of Kubernetes's API as `lookup` needs to find one Secret."""
 
-    DATA = {"ring-secret": "b25l", "admin-token": "dHdv", "password": "dGhyZWU="}
-    ANSWERS = {
+    DATA: ClassVar = {"ring-secret": "b25l", "admin-token": "dHdv", "password": "dGhyZWU="}
+    ANSWERS: ClassVar = {
         "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
         "/api": {"versions": ["v1"]},
         "/apis": {"groups": []},

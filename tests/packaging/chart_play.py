@@ -85,7 +85,7 @@ class Load(threading.Thread):
             except OSError as error:
                 print(f"a request has failed: {error!r}")
                 self.errors_count += 1
-            except Exception as fault:
+            except Exception as fault:  # noqa: BLE001 - the main thread reports it
                 self.fault = fault
             time.sleep(0.1)
 

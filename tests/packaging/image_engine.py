@@ -34,7 +34,7 @@ class Stage:
 
 
 def stages_of(containerfile):
-    text = re.sub(r"^#.*\n", "", containerfile.read_text(), flags=re.M).replace("\\\n", "")
+    text = re.sub(r"^#.*\n", "", containerfile.read_text(), flags=re.MULTILINE).replace("\\\n", "")
     stages = []
     for keyword, rest in (line.split(" ", 1) for line in text.splitlines() if line):
         if keyword == "FROM":

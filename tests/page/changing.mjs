@@ -115,5 +115,6 @@ export async function changing() {
   await sees("a node that is gone is told", "#verdict .bad", "is unreachable");
   await view("overview");
   await page.waitForSelector("#answer > .bad", { state: "attached" });
+  // biome-ignore lint/performance/useDomNodeTextContent: only the visible text counts
   await soon("it is told once", () => document.querySelector("main").innerText.match(/This node is unreachable/g).length === 1);
 }

@@ -55,7 +55,7 @@ async function holdOnce() {
     const asked = now();
     // redlock releases a lock that it could not extend at once, and says so only after its retries.
     const giveUp = (error) => {
-      leaseEnd = asked < leaseEnd ? asked : leaseEnd;
+      if (asked < leaseEnd) leaseEnd = asked;
       throw error;
     };
     if (plan < 0.05 && (await lock.extend().catch(giveUp)) && now() < leaseEnd) {

@@ -25,7 +25,8 @@ def refusal(function, *arguments):
 
 
 def output(*words, **environment):
-    return subprocess.run(words, env=os.environ | environment, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE_S).stdout.strip()
+    done = subprocess.run(words, env=os.environ | environment, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE_S, check=False)
+    return done.stdout.strip()
 
 
 @case

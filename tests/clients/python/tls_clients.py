@@ -97,7 +97,7 @@ def no_request_fails_while_certificates_change():
             while not is_over.wait(0.005):
                 same(int(add_one(key)), sums[key] + 1)
                 sums[key] += 1
-        except Exception:
+        except Exception:  # noqa: BLE001 - the main thread reports it
             faults.append(f"{key}: {traceback.format_exc()}")
 
     def let_all_count():
