@@ -44,6 +44,7 @@ pub(crate) use self::state_machine::memory::{address_bytes, full_bytes};
 pub use self::state_machine::request::write_command;
 pub(crate) use self::state_machine::request::write_home;
 pub use self::status::{CopyStatus, GroupStatus, Status};
+use crate::engine::KeyCount;
 use crate::peer::frame::FrameError;
 use crate::time::{Monotonic, Timestamp};
 
@@ -417,6 +418,12 @@ impl Keyspace {
             is_halted: self.is_halted,
             ..status::of(&self.groups, &self.host)
         }
+    }
+
+    /// The keys of this node's replicas: one count for each database of each group. O(groups).
+    pub(crate) fn key_counts(&self, now: Timestamp) -> Vec<(u8, KeyCount)> {
+        let held = self.groups.iter().filter(|group| group.is_held());
+        held.flat_map(|group| group.machine.engine.key_counts(now)).collect()
     }
 
     /// The engine of a group and its time, while it has exactly the entries that were applied.

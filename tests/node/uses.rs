@@ -188,6 +188,30 @@ fn a_full_queue_refuses_jobs_and_can_be_drained() {
 
 #[test]
 #[ignore = "slow"]
+fn info_shows_the_keys_of_a_queue_and_how_full_it_is() {
+    let site = Site::new();
+    let node = site.start("--use queue -m 86");
+    let mut client = redis(&node);
+    node.connect().ask("set cached 0 0 1\r\nv\r\n", "STORED\r\n");
+    assert_eq!(client.ask("RPUSH jobs a; SET lock me EX 1000; SELECT 3; SET other 1"), "1; OK; OK; OK");
+    let keys = client.ask("INFO keyspace");
+    assert!(keys.contains("db0:keys=2,expires=1,avg_ttl=") && keys.contains("db3:keys=1,expires=0,avg_ttl=0"), "{keys}");
+    assert_eq!(client.ask("FLUSHDB"), "OK");
+    assert_eq!(client.ask("INFO keyspace").matches("keys=").count(), 1);
+
+    let share = |client: &mut Redis| {
+        let memory = client.ask("INFO memory");
+        let number = |name| memory.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse::<f64>().unwrap();
+        number("used_memory:") / number("maxmemory:")
+    };
+    assert!(share(&mut client) < 0.1);
+    let push = format!("RPUSH jobs {}", "x".repeat(50_000));
+    assert!((0..1000).any(|_| client.ask(&push).starts_with("OOM")));
+    until(|| (0.95..1.1).contains(&share(&mut client)));
+}
+
+#[test]
+#[ignore = "slow"]
 fn database_0_answers_random_commands_as_a_plain_one_does() {
     for flags in ["together", "ordered", "together,ordered"] {
         let node = Node::start(&["--cores", "2", "--database", &format!("0={flags}")]);

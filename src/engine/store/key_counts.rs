@@ -62,13 +62,17 @@ impl Engine {
         self.advance(now);
         self.show_all();
         let is_exact = self.start_crawl(now);
+        Census { databases: self.key_counts(now), is_exact }
+    }
+
+    /// The running counts of the databases that have keys, by database id. They may include expired keys.
+    pub(crate) fn key_counts(&self, now: Timestamp) -> Vec<(u8, KeyCount)> {
         let as_of_now = |count: &KeyCount| KeyCount {
             ttl_s: count.ttl_s.saturating_sub(count.expires * u64::from(now.seconds().0)),
             ..*count
         };
         let is_shown = |(place, count): &(u8, KeyCount)| count.keys > 0 && *place != losers::PLACE;
-        let databases = (0..=u8::MAX).zip(self.counts.places.iter().map(as_of_now)).filter(is_shown).collect();
-        Census { databases, is_exact }
+        (0..=u8::MAX).zip(self.counts.places.iter().map(as_of_now)).filter(is_shown).collect()
     }
 
     /// Whether the counts may include keys that were flushed or deleted, and not only expired ones.

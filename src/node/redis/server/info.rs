@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -24,10 +25,11 @@ use crate::latency::Histogram;
 use crate::metrics::Counters;
 use crate::node::control::figures::{CoreFigures, ProcessFigures, resident_bytes, totals};
 use crate::node::control::upstream_stats;
-use crate::node::redis::{Done, RedisState, keyspace};
+use crate::node::redis::{Done, RedisState, key_counts, keyspace};
 use crate::node::start::physical_memory_bytes;
 use crate::node::state::NodeState;
 use crate::observe::commands::Count;
+use crate::ordered::Status;
 use crate::runtime::connection::redis::identity::REDIS_VERSION;
 
 /// Commands at an earlier moment, for `instantaneous_ops_per_sec`.
@@ -61,6 +63,10 @@ pub(crate) struct History {
     output: Pace,
     /// Most memory that any `INFO` has found in use.
     peak_bytes: u64,
+    /// The same of the ordered databases.
+    ordered_peak_bytes: u64,
+    /// Their keys at the last `INFO` that their thread has answered, by database id.
+    ordered_tallies: BTreeMap<u8, keyspace::Tally>,
     traffic_at_reset: Traffic,
 }
 
@@ -114,6 +120,13 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     history.input.take(counters.bytes_read);
     history.output.take(counters.bytes_written);
     history.peak_bytes = history.peak_bytes.max(engine.segment_bytes + engine.index_bytes);
+    history.ordered_peak_bytes =
+        history.ordered_peak_bytes.max(ordered_status(node).map_or(0, |status| status.live_bytes as u64));
+    if (everything || default || is("keyspace"))
+        && let Some(tallies) = key_counts::of_ordered(&node.cores)
+    {
+        history.ordered_tallies = tallies;
+    }
     let figures = Figures {
         counters,
         traffic,
@@ -218,10 +231,47 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
     ])
 }
 
+/// The memory of the items in the client's database, in bytes: the cache's, or that of the ordered databases.
+struct Usage {
+    used: u64,
+    peak: u64,
+    overhead: u64,
+    dataset: u64,
+    kept: u64,
+    /// Beyond it, items are evicted or writes refused.
+    limit: u64,
+}
+
+impl Usage {
+    fn of(Figures { node, redis, place, engine, process, .. }: &Figures<'_>) -> Self {
+        if let Some(status) = ordered_status(node).filter(|_| node.cores.shared.databases.ordered.has(*place)) {
+            let (used, limit) = (status.live_bytes as u64, crate::ordered::full_bytes(status.room_bytes) as u64);
+            return Self {
+                used,
+                peak: redis.history.ordered_peak_bytes.max(used),
+                overhead: 0,
+                dataset: used,
+                kept: used,
+                limit,
+            };
+        }
+        Self {
+            used: engine.segment_bytes + engine.index_bytes,
+            peak: redis.history.peak_bytes,
+            overhead: engine.index_bytes,
+            dataset: engine.item_bytes,
+            kept: engine.kept_bytes,
+            limit: process.limit_bytes,
+        }
+    }
+}
+
+fn ordered_status(node: &NodeState) -> Option<Arc<Status>> {
+    node.ring.health().status()
+}
+
 fn memory_lines(figures: &Figures<'_>) -> Lines {
-    let used = figures.engine.segment_bytes + figures.engine.index_bytes;
-    let (limit, resident) = (figures.process.limit_bytes, figures.resident_bytes);
-    let peak = figures.redis.history.peak_bytes;
+    let (Usage { used, peak, overhead, dataset, kept, limit }, resident) = (Usage::of(figures), figures.resident_bytes);
     let held: usize = figures.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
     let scripts = &figures.node.cores.shared.services.scripts;
     let machine = physical_memory_bytes() as u64;
@@ -232,9 +282,9 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("used_memory_rss_human", human(resident)),
         ("used_memory_peak", peak.to_string()),
         ("used_memory_peak_human", human(peak)),
-        ("used_memory_overhead", figures.engine.index_bytes.to_string()),
-        ("used_memory_dataset", figures.engine.item_bytes.to_string()),
-        ("used_memory_kept", figures.engine.kept_bytes.to_string()),
+        ("used_memory_overhead", overhead.to_string()),
+        ("used_memory_dataset", dataset.to_string()),
+        ("used_memory_kept", kept.to_string()),
         ("total_system_memory", machine.to_string()),
         ("total_system_memory_human", human(machine)),
         ("used_memory_lua", scripts.runs.held_bytes().to_string()),
@@ -348,7 +398,8 @@ fn latencystats(figures: &Figures<'_>) -> Lines {
 
 /// The databases that have keys: those that this node tells of.
 fn keyspace(figures: &Figures<'_>) -> Lines {
-    let tallies = figures.redis.keyspace.quick_tallies();
+    let mut tallies = figures.redis.keyspace.quick_tallies();
+    tallies.extend(&figures.redis.history.ordered_tallies);
     let line = |(database, tally): (&u8, &keyspace::Tally)| {
         let average_ms = tally.ttl_s.saturating_mul(1000).checked_div(tally.expires).unwrap_or(0);
         (
