@@ -29,7 +29,9 @@ def pylibmc(_):
     # Run the tests of the source against the installed wheel.
     with tempfile.TemporaryDirectory() as scratch:
         shutil.copytree(source("pylibmc") / "tests", Path(scratch) / "tests")
-        return pytest(scratch, ["tests"], {"MEMCACHED_HOST": "127.0.0.1", "MEMCACHED_PORT": str(PORT)})
+        # These test a script of the package, or start a memcached of their own.
+        others = [f"--ignore=tests/test_{name}.py" for name in ("changelog_script", "udp", "unix_socket")]
+        return pytest(scratch, ["tests", *others], {"MEMCACHED_HOST": "127.0.0.1", "MEMCACHED_PORT": str(PORT)})
 
 
 CAPTURED_STDERR = """

@@ -34,10 +34,12 @@ EARLIER = ["redis==5.2.1", "arq==0.28.0"]
 NPM = [
     "memcached@2.2.2", "memjs@1.3.2", "redis@6.4.0", "ioredis@6.2.0",
     "connect-redis@11.0.0", "express-session@1.19.0", "rate-limiter-flexible@11.10.0",
-    "bullmq@6.9.10", "bull@4.16.5", "bee-queue@2.0.0", "redlock@4.2.0", "node-redisson@1.0.4", "bottleneck@2.19.5",
-    "express@5.3.0", "express-rate-limit@8.7.6", "rate-limit-redis@6.0.2", "fastify@5.12.10", "@fastify/rate-limit@11.3.0",
+    "bullmq@6.9.14", "bull@4.16.5", "bee-queue@2.0.0", "redlock@4.2.0", "node-redisson@1.0.4", "bottleneck@2.19.5",
+    "express@5.3.0", "express-rate-limit@8.7.6", "rate-limit-redis@6.0.2", "fastify@5.12.10", "@fastify/rate-limit@11.3.1",
     "socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "@socket.io/redis-emitter@5.1.0",
-    "@socket.io/redis-streams-adapter@0.3.1", "keyv@6.3.0", "@keyv/redis@6.3.0", "cache-manager@7.2.9",
+    "@socket.io/redis-streams-adapter@0.3.1",
+    # cache-manager does not work with Keyv 6.
+    "keyv@5.6.0", "@keyv/redis@5.1.6", "cache-manager@7.2.12",
 ]
 
 

@@ -1,7 +1,8 @@
 // Sessions of express-session in a server on this port, by connect-redis.
 'use strict';
 const { createClient } = require('redis');
-const { RedisStore } = require('connect-redis');
+// The package exports only for `import`, which ignores NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 const session = require('express-session');
 const cases = [];
 const test = (name, body) => cases.push([name, body]);
