@@ -86,6 +86,8 @@ struct Figures<'a> {
     counters: Counters,
     traffic: Traffic,
     engine: Statistics,
+    /// `None` without an ordered database.
+    ordered: Option<Arc<Status>>,
     process: ProcessFigures,
     connections: u64,
     resident_bytes: u64,
@@ -120,8 +122,8 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     history.input.take(counters.bytes_read);
     history.output.take(counters.bytes_written);
     history.peak_bytes = history.peak_bytes.max(engine.segment_bytes + engine.index_bytes);
-    history.ordered_peak_bytes =
-        history.ordered_peak_bytes.max(ordered_status(node).map_or(0, |status| status.live_bytes as u64));
+    let ordered = node.ring.health().status();
+    history.ordered_peak_bytes = history.ordered_peak_bytes.max(ordered.as_ref().map_or(0, |status| status.live_bytes as u64));
     if (everything || default || is("keyspace"))
         && let Some(tallies) = key_counts::of_ordered(&node.cores)
     {
@@ -131,6 +133,7 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
         counters,
         traffic,
         engine,
+        ordered,
         process: node.process(),
         connections: cores.iter().map(|core: &CoreFigures| u64::from(core.connections)).sum(),
         resident_bytes: resident_bytes(),
@@ -141,10 +144,10 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     };
     let mut text = String::new();
     let has_upstreams = !node.cores.shared.services.upstreams.rules().is_empty();
-    let ordered = node.cores.shared.services.ordered.get().map(|_| ("ordered", true));
+    let groups = node.cores.shared.services.ordered.get().map(|_| ("ordered", true));
     let flash = node.cores.shared.services.flash.get().map(|_| ("flash", true));
     for (name, is_default) in
-        SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))).chain(ordered).chain(flash)
+        SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))).chain(groups).chain(flash)
     {
         if everything || is(name) || (default && is_default) {
             if !text.is_empty() {
@@ -243,17 +246,10 @@ struct Usage {
 }
 
 impl Usage {
-    fn of(Figures { node, redis, place, engine, process, .. }: &Figures<'_>) -> Self {
-        if let Some(status) = ordered_status(node).filter(|_| node.cores.shared.databases.ordered.has(*place)) {
+    fn of(Figures { node, redis, place, engine, ordered, process, .. }: &Figures<'_>) -> Self {
+        if let Some(status) = ordered.as_ref().filter(|_| node.cores.shared.databases.ordered.has(*place)) {
             let (used, limit) = (status.live_bytes as u64, crate::ordered::full_bytes(status.room_bytes) as u64);
-            return Self {
-                used,
-                peak: redis.history.ordered_peak_bytes.max(used),
-                overhead: 0,
-                dataset: used,
-                kept: used,
-                limit,
-            };
+            return Self { used, peak: redis.history.ordered_peak_bytes, overhead: 0, dataset: used, kept: used, limit };
         }
         Self {
             used: engine.segment_bytes + engine.index_bytes,
@@ -264,10 +260,6 @@ impl Usage {
             limit: process.limit_bytes,
         }
     }
-}
-
-fn ordered_status(node: &NodeState) -> Option<Arc<Status>> {
-    node.ring.health().status()
 }
 
 fn memory_lines(figures: &Figures<'_>) -> Lines {
