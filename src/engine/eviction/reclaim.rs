@@ -29,7 +29,7 @@ use std::sync::Arc;
 use super::noeviction::SPILLING;
 use super::volatile::Urgency;
 use super::{Reason, Supply};
-use crate::arena::{Charge, PAGE_BYTES};
+use crate::arena::{Charge, PAGE_BYTES, Purpose};
 use crate::call::{Fault, flag};
 use crate::command::{Call, Error, Replica, Value};
 use crate::engine::Engine;
@@ -661,7 +661,7 @@ impl Engine {
         // If this shard has only one item, stored a moment ago, that item would be evicted at once: other shards free memory
         // first.
         let age_ms = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms);
-        if self.options.cores > 1 && self.index.live <= 1 && age_ms < LONE_ITEM_MS {
+        if self.options.cores > 1 && self.index.live <= 1 && age_ms < self.only_item_ms(owed_bytes) {
             return false;
         }
         // Each core frees its part of the request, at least a segment, until it is down to its share less that part.
@@ -673,6 +673,13 @@ impl Engine {
         held + part > self.share_bytes()
             || 2 * held * cores >= used
             || (self.log.queue_bytes(Queue::Kept) > 0 && self.supply() == Supply::Kept)
+    }
+
+    /// The time for which the only item of a shard is not evicted for the node. A long write leaves buffers of the log and gaps in the
+    /// heap, which end by themselves: its item must not pay for them.
+    fn only_item_ms(&self, owed_bytes: usize) -> u64 {
+        let passing_bytes = self.arena.charged_for(Purpose::Log) + self.arena.charged_for(Purpose::HeapGaps);
+        if owed_bytes <= passing_bytes { PASSING_SHORTAGE_MS } else { LONE_ITEM_MS }
     }
 
     /// Whether fewer segments are free than should be, and the arena has no more.
@@ -819,6 +826,9 @@ const RESERVE_SEGMENTS_MIN: usize = 8;
 const RESERVE_PART: usize = 512;
 /// Milliseconds for which the only item of a shard is not evicted for other shards.
 const LONE_ITEM_MS: u64 = 20;
+/// The same while the shortage will probably end by itself. A parked core then takes up to a second more, and a write may be waiting.
+const PASSING_SHORTAGE_MS: u64 = 2000;
+const _: () = assert!(PASSING_SHORTAGE_MS + 1000 < limits::STARVED_MS_MAX);
 /// Time without writes after which fuller segments are compacted too, in milliseconds.
 const QUIET_MS: u64 = 50;
 /// Free pages that a shard keeps for its next long values.

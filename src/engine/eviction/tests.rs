@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::volatile::{Order, Victims};
-use crate::arena::Arena;
+use crate::arena::{Arena, Charge, Purpose};
 use crate::command::{Command, Get, Reply, Store, Value, Verb};
 use crate::engine::direct::{Exposed, Reader, Standpoint};
 use crate::engine::{Engine, Options};
@@ -128,6 +128,23 @@ fn items_that_are_written_once_wait_for_their_only_read() {
             }
             assert!(misses_count <= 4 * fits / part / 50, "{}: {misses_count} misses, with one in {part} read", node.name);
         }
+    }
+}
+
+/// Symptom: a long value was evicted right after its write, on a busy machine. Cause: the log's copies of it made the memory short, and
+/// its core had no other item. Cure: that item outwaits a shortage that ends by itself.
+#[test]
+fn the_only_item_of_a_core_outwaits_the_buffers_of_its_write() {
+    for (purpose, is_passing) in [(Purpose::Log, true), (Purpose::HeapGaps, true), (Purpose::Connections, false)] {
+        let (mut node, mut charge) = (Node::new(16, Victims::All, 1_000_000), Charge::new(purpose));
+        node.set(0, HOUR);
+        charge.resize(&node.arena, MEMORY_BYTES + 500_000 - node.arena.used_bytes());
+        let is_left = [100, 2000].map(|pause_ms| {
+            node.now = node.now.plus_ms(pause_ms);
+            (0..100).for_each(|_| _ = node.engines[0].tick(node.now, 64));
+            node.run(0, Verb::Inspect)
+        });
+        assert_eq!(is_left, [is_passing, false], "{purpose:?}");
     }
 }
 
