@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
+use crate::key::database_of;
+
 /// One prefix with its settings. `Display` gives them in the form that `parse` reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
@@ -207,17 +209,39 @@ impl fmt::Display for Rule {
 
 /// The rules of a node, the longest prefix first. A rule is named by its index here. A clone shares them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rules(Arc<[Rule]>);
+pub(crate) struct Rules {
+    rules: Arc<[Rule]>,
+    /// A bit for each first byte of a stored key that may have a rule. Every request asks, and most keys have none.
+    first_bytes: [u64; 4],
+}
 
 impl Rules {
     pub fn new(mut rules: Vec<Rule>) -> Self {
         rules.sort_by_key(|rule| (Reverse(rule.prefix.len()), rule.prefix.clone()));
-        Self(rules.into())
+        let mut first_bytes = [0; 4];
+        // A name that begins with a zero may be stored behind an escape, which does too.
+        let begins_with = |byte: u8| rules.iter().any(|rule| rule.prefix.first().is_none_or(|&first| first == byte));
+        (0..=u8::MAX)
+            .filter(|&byte| begins_with(byte))
+            .for_each(|byte| first_bytes[usize::from(byte / 64)] |= 1 << (byte % 64));
+        Self { rules: rules.into(), first_bytes }
     }
 
     /// The index of the rule with the longest prefix of this key.
     pub fn find(&self, key: &[u8]) -> Option<usize> {
-        self.0.iter().position(|rule| key.starts_with(&rule.prefix))
+        self.rules.iter().position(|rule| key.starts_with(&rule.prefix))
+    }
+
+    /// As `find`, for a key as it is stored. Only keys of database 0 have rules.
+    #[inline(always)]
+    pub fn find_stored(&self, key: &[u8]) -> Option<usize> {
+        #[inline(never)]
+        fn find(rules: &Rules, key: &[u8]) -> Option<usize> {
+            let (0, name) = database_of(key) else { return None };
+            rules.find(name)
+        }
+        let may_match = |&byte: &u8| self.first_bytes[usize::from(byte / 64)] >> (byte % 64) & 1 != 0;
+        if key.first().is_none_or(may_match) { find(self, key) } else { None }
     }
 }
 
@@ -225,7 +249,7 @@ impl std::ops::Deref for Rules {
     type Target = [Rule];
 
     fn deref(&self) -> &[Rule] {
-        &self.0
+        &self.rules
     }
 }
 
@@ -245,3 +269,22 @@ const PREFIX_BYTES_MAX: usize = 250;
 const SECONDS_MAX: u32 = 365 * 24 * 3600;
 /// Another node gives up a forwarded request after 5 seconds.
 const TIMEOUT_MS_MAX: u32 = 4000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::{Key, KeyBuffer};
+
+    #[test]
+    fn a_stored_key_has_the_rule_of_its_name_in_database_0_only() {
+        let names: [&[u8]; 8] = [b"", b"u", b"u:1", b"u:long:1", b"v:1", b"\0", b"\0\x01u:1", b"\xff1"];
+        for prefixes in [&["u:", "u:long:"][..], &["%00"], &["%FF", "v"], &[""]] {
+            let rules = Rules::new(prefixes.iter().map(|prefix| Rule::parse(prefix).unwrap()).collect());
+            assert!(names.iter().any(|name| rules.find(name).is_some()), "{prefixes:?}");
+            for (name, database) in names.iter().flat_map(|name| [(name, 0), (name, 1)]) {
+                let found = rules.find_stored(Key::in_database(name, database, &mut KeyBuffer::new()).unwrap().bytes);
+                assert_eq!(found, rules.find(name).filter(|_| database == 0), "{prefixes:?} {name:?} {database}");
+            }
+        }
+    }
+}

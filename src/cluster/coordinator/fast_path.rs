@@ -21,6 +21,7 @@ use crate::cluster::state::requests::NewCopy;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Ack, Cluster, Mistake, Origin, Turn, conflicts};
 use crate::command::{Command, Replica, Set, Store, Value, Verb};
+use crate::key::Key;
 use crate::peer::frame::Along;
 use crate::protocol::Framing;
 
@@ -37,7 +38,7 @@ pub(in crate::cluster) fn write(
     let Some(set) = set_of(command, framing) else { return false };
     let (key, expiry) = (command.key, set.exptime.expiry(turn.now.seconds()));
     // An expired item is replicated as a tombstone.
-    if expiry.expired(turn.now.seconds()) || !is_undisturbed(turn) || !reads::is_current(turn, key.hash) {
+    if expiry.expired(turn.now.seconds()) || !is_undisturbed(turn, &key) || !reads::is_current(turn, key.hash) {
         return false;
     }
     let Some(links) = links_to_replicas(turn, key.hash) else { return false };
@@ -83,10 +84,10 @@ fn set_of<'a>(command: &Command<'a>, framing: &Framing<'_>) -> Option<Set<'a>> {
 
 /// Whether a write needs only replication, and nothing else.
 #[inline]
-fn is_undisturbed(turn: &Turn<'_>) -> bool {
+fn is_undisturbed(turn: &Turn<'_>, key: &Key<'_>) -> bool {
     turn.cluster.is_calm()
         && turn.cluster.options.ack == Ack::Live
-        && !(turn.cluster.readers.is_on() || turn.observer.is_on() || turn.engine.has_upstreams())
+        && !(turn.cluster.readers.is_on() || turn.observer.is_on() || turn.engine.key_has_upstream(key))
         && !conflicts::may_stand_in(turn)
         && !(turn.is_planted(Mistake::AckBeforeCopies) || turn.is_planted(Mistake::CopiesForgotten))
 }

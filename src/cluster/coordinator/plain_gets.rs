@@ -66,7 +66,7 @@ fn is_readable(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     let has_no_replicas = || cluster.view.ring.redundancy() == 1 && !cluster.is_changing();
     cluster.leases.has_all(turn.at)
         && cluster.leases.missing_count() == 0
-        && !(cluster.readers.is_on() || turn.engine.has_upstreams() || turn.engine.has_stubs())
+        && !(cluster.readers.is_on() || turn.engine.key_has_upstream(key) || turn.engine.has_stubs())
         && key.encoding == Encoding::Plain
         && (has_no_replicas()
             || reads::has_lost_nothing(turn)

@@ -95,7 +95,7 @@ impl Engine {
             return Err(NotPlain);
         };
         let has_marks = incoming.tombstone || incoming.stale || incoming.token_sent || incoming.typing != Typing::default();
-        if has_marks || expiry.expired(now.seconds()) || self.has_upstreams() || self.listeners.must_hear_of(key) {
+        if has_marks || expiry.expired(now.seconds()) || self.has_upstream(key.bytes) || self.listeners.must_hear_of(key) {
             return Err(NotPlain);
         }
         let (hash, set) = (self.begin_plain(key, now)?, &Set { value, client_flags, ..Set::default() });

@@ -22,6 +22,7 @@ use crate::key::Key;
 use crate::routing::bits;
 use crate::sync::Padded;
 use crate::time::{Monotonic, Timestamp};
+use crate::upstream;
 use crate::version::Version;
 
 /// One shard as its readers have it. Keeps the memory of index and items mapped, also beyond the end of the engine.
@@ -34,6 +35,8 @@ pub(crate) struct Exposed {
     pub(super) index: IndexView,
     pub(in crate::engine) hasher: Hasher,
     pub(super) uses: Uses,
+    /// Only the owner answers a miss of a key that has one of these rules.
+    pub(super) upstreams: upstream::Rules,
     head: Padded<Head>,
     stripes: Box<[Seqlock; STRIPES_COUNT]>,
     closed: Padded<Closed>,
@@ -77,7 +80,7 @@ pub(super) struct Rules {
     pub misses: Misses,
 }
 
-/// Whether a get of an absent key can be answered without an upstream or another node.
+/// Whether a get of an absent key can be answered without another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Misses {
     #[default]
@@ -101,7 +104,7 @@ impl Exposed {
     pub const TABLES_BYTES: usize = STRIPES_COUNT * size_of::<Seqlock>() + Uses::BYTES;
 
     /// A shard whose gate is closed.
-    pub(super) fn new(arena: Arc<Arena>, index: IndexView, hasher: Hasher) -> Self {
+    pub(super) fn new(arena: Arc<Arena>, index: IndexView, hasher: Hasher, upstreams: upstream::Rules) -> Self {
         let closed = Closed { gate: false.into(), summary: 0.into(), words: std::array::from_fn(|_| 0.into()) };
         let stripes = Box::new(std::array::from_fn(|_| Seqlock::default()));
         let segments_bytes = arena.segments_count() as usize * arena.segment_bytes();
@@ -112,6 +115,7 @@ impl Exposed {
             index,
             hasher,
             uses: Uses::default(),
+            upstreams,
             head: Padded::default(),
             stripes,
             closed: Padded(closed),

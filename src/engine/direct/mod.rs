@@ -87,7 +87,7 @@ pub(crate) struct RingState {
 impl Engine {
     /// Lets other cores read this shard from the next `publish` on.
     pub(crate) fn expose(&mut self) -> Arc<Exposed> {
-        let exposed = Arc::new(Exposed::new(self.arena.clone(), self.index.view(), self.index.hasher()));
+        let exposed = Arc::new(Exposed::new(self.arena.clone(), self.index.view(), self.index.hasher(), self.upstream_rules()));
         self.index.expose(&exposed);
         self.log.expose(&exposed);
         let (older, newer, gate_until, owner) = (Waiting::NONE, Waiting::NONE, Progress::default(), Default::default());
@@ -112,7 +112,7 @@ impl Engine {
             tagged_fence: self.tagged_fence(),
             flush_at: self.planned,
             view: ring.map(|ring| ring.view),
-            misses: if self.has_upstreams() { Misses::Unknown } else { ring.map_or(Misses::Known, |ring| ring.misses) },
+            misses: ring.map_or(Misses::Known, |ring| ring.misses),
         };
         let (holds_answers, may_open) = (self.holds_answers(), self.lent.is_empty());
         let written = Progress {

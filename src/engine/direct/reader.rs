@@ -105,7 +105,7 @@ impl Reader {
         }
         let (attempt, now) = (&lookup.attempt, standpoint.now.seconds());
         let Some(slot) = lookup.slot else {
-            return attempt.confirm_miss(shard).map(|()| None);
+            return attempt.confirm_miss(shard, key).map(|()| None);
         };
         let source = Source::at(shard, slot.location())?;
         // SAFETY: a source has the bytes of a front.
@@ -187,14 +187,14 @@ impl Attempt {
 
     /// Validates a miss, and reports it if the key was evicted. `None` also if the key is worth a request to another node or an upstream.
     #[inline(always)]
-    fn confirm_miss(&self, shard: &Exposed) -> Option<()> {
+    fn confirm_miss(&self, shard: &Exposed, key: &Key<'_>) -> Option<()> {
         let ghost = shard.index.ghost(self.hash, self.lines_count)?;
         let is_sure = match shard.misses() {
             Misses::Known => true,
             Misses::KnownWithoutGhost => ghost.is_none_or(|ghost| ghost == Ghost::Expired),
             Misses::Unknown => false,
         };
-        let is_miss = is_sure && self.is_valid(shard);
+        let is_miss = is_sure && shard.upstreams.find_stored(key.bytes).is_none() && self.is_valid(shard);
         if is_miss && matches!(ghost, Some(Ghost::Evicted(_))) {
             shard.uses.push(Read::Missed(self.hash));
         }

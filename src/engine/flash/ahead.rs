@@ -10,7 +10,7 @@ use super::ask::Urgency;
 use super::calls::{Wanted, with_bytes};
 use super::reads;
 use crate::command::{Command, Store, StoreMode, Verb};
-use crate::engine::Engine;
+use crate::engine::{Engine, is_wide};
 use crate::key::{Key, KeyBuffer};
 
 impl Engine {
@@ -49,8 +49,13 @@ impl Engine {
     /// Whether a command gets a cold value. Only the key's own core can defer it, and spare the read if the reply lacks the value.
     #[inline]
     pub(crate) fn gets_cold_value(&self, command: &Command<'_>) -> bool {
-        let is_cold = || command.key.decode(&mut KeyBuffer::new()).is_some_and(|key| self.find_stub(&key).is_some());
-        self.has_stubs() && matches!(command.verb, Verb::Get(_)) && is_cold()
+        matches!(command.verb, Verb::Get(_)) && self.is_key_cold(&command.key)
+    }
+
+    /// Whether the value of a client's key lies only on flash.
+    #[inline]
+    pub(crate) fn is_key_cold(&self, key: &Key<'_>) -> bool {
+        self.has_stubs() && self.find_stub(&key.stored(&mut KeyBuffer::new())).is_some()
     }
 
     /// Whether the value of a key lies only on flash.
@@ -73,7 +78,7 @@ impl Engine {
     /// The cold items whose values these commands change, or show without a deferral.
     fn wanted_by<'c>(&self, commands: impl IntoIterator<Item = Command<'c>>) -> Vec<ColdItem> {
         let mut wanted = Wanted::new(self);
-        for command in commands {
+        for command in commands.into_iter().filter(|command| is_wide(&command.verb) || self.is_key_cold(&command.key)) {
             match command.verb {
                 Verb::Call(call) if !call.is_queued => with_bytes(command.value, |words| wanted.add_call(self, call, words)),
                 Verb::Arithmetic(_) | Verb::Store(Store { mode: StoreMode::Append | StoreMode::Prepend, .. }) => {

@@ -17,7 +17,7 @@ use super::stub::Stub;
 use super::{Flash, cleaning};
 use crate::engine::Engine;
 use crate::engine::store::item::Record;
-use crate::engine::store::segment::Location;
+use crate::engine::store::segment::{Location, Queue};
 use crate::key::Key;
 use crate::version::Version;
 
@@ -99,7 +99,7 @@ impl Engine {
     /// Drops the backing of a record that is about to be replaced or removed. The same version may return from another node.
     #[inline(always)]
     pub(in crate::engine) fn end_backing(&mut self, location: Location) {
-        if self.has_backings() {
+        if self.may_have_backing(location) {
             self.drop_backing_at(location);
         }
     }
@@ -108,6 +108,16 @@ impl Engine {
     fn drop_backing_at(&mut self, location: Location) {
         let hash = self.hash_at(location);
         self.flash.iter_mut().for_each(|flash| flash.drop_backing(hash));
+    }
+
+    /// False for most victims of eviction, without a search: a promoted value never enters the small queue.
+    #[inline(always)]
+    pub(super) fn may_have_backing(&self, location: Location) -> bool {
+        self.has_backings() && {
+            let is_small = self.log.extent(self.log.extent_of(location)).queue == Queue::Small;
+            debug_assert!(!is_small || self.find_backing(self.log.record(location)).is_none());
+            !is_small
+        }
     }
 
     #[inline(always)]

@@ -231,7 +231,9 @@ impl Engine {
     }
 
     fn spill(&mut self, found: Found, is_precious: bool) -> Result<(), Hindrance> {
-        if let Some(stub) = self.backing_of(self.log.record(found.location)) {
+        if self.may_have_backing(found.location)
+            && let Some(stub) = self.backing_of(self.log.record(found.location))
+        {
             if !self.make_stub_room(found.location) {
                 return Err(Hindrance::Memory);
             }

@@ -216,6 +216,12 @@ impl Batch {
         &rest[..rest.iter().take_while(|entry| entry.ticket.connection == rest[0].ticket.connection).count()]
     }
 
+    /// The next request to execute and the rest of its transaction; none if it is in no transaction.
+    pub(super) fn next_parts(&self) -> &[Entry] {
+        let rest = &self.entries[self.done_count..];
+        &rest[..rest.iter().take_while(|entry| entry.is_part_with(&rest[0])).count()]
+    }
+
     pub(super) fn has_replies(&self) -> bool {
         !self.replies.is_empty()
     }
@@ -329,6 +335,11 @@ impl Entry {
             total_bytes: range.len() as u32,
             details_index: PLAIN,
         }
+    }
+
+    /// Whether both are in the same transaction.
+    pub(super) fn is_part_with(&self, other: &Self) -> bool {
+        self.role != Role::Alone && (self.ticket.connection, self.transaction) == (other.ticket.connection, other.transaction)
     }
 
     /// Whether another key of the same command follows.

@@ -279,13 +279,21 @@ impl Endpoint {
 impl Executor<'_> {
     /// Goes on with a batch, up to the first request that needs the owner.
     fn execute_brief(&mut self, engine: &mut Engine, batch: &mut Batch, scratch: &mut Buffer) {
+        let mut parts_end = 0;
         while let Some(entry) = batch.entries().get(batch.done_count) {
             let request = batch.request(entry);
             let command = &request.command;
-            // Only the owner can read the values of a whole transaction first, or defer a get.
-            if !engine.is_brief(command)
-                || (engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)))
-            {
+            if batch.done_count < parts_end {
+                // An earlier part may have spilled this value, and the transaction cannot wait any more.
+                engine.load_for(command);
+            } else if entry.role != Role::Alone && engine.has_stubs() {
+                // Only the owner can wait for the values of a whole transaction.
+                let is_at_hand = |command: Command<'_>| engine.is_brief(&command) && !engine.is_key_cold(&command.key);
+                if !batch.next_parts().iter().all(|part| is_at_hand(batch.request(part).command)) {
+                    break;
+                }
+                parts_end = batch.done_count + batch.next_parts().len();
+            } else if !engine.is_brief(command) || engine.gets_cold_value(command) {
                 break;
             }
             scratch.clear();

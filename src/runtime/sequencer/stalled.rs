@@ -13,7 +13,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Release;
 
-use super::{Batch, Entry, Role, Use};
+use super::{Batch, Role, Use};
 use crate::command::Command;
 use crate::engine::{Engine, is_wide};
 use crate::limits;
@@ -83,12 +83,8 @@ impl Core {
             return None;
         }
         // The commands of a transaction run in one turn: the log and blocked clients must not see a part of it.
-        let is_part = |entry: &&Entry| {
-            entry.role != Role::Alone
-                && (entry.ticket.connection, entry.transaction) == (first.ticket.connection, first.transaction)
-        };
-        let parts = batch.entries()[batch.done_count..].iter().take_while(is_part);
-        if before.filter(is_part).is_none() && !engine.read_together(parts.map(command_of)) {
+        let is_first_part = !before.is_some_and(|before| before.is_part_with(first));
+        if is_first_part && !engine.read_together(batch.next_parts().iter().map(command_of)) {
             let since = batch.starved_since.unwrap_or(self.context.at);
             return (self.context.at < since + limits::STARVED_MS_MAX).then(|| self.stall(batch, Some(since)));
         }

@@ -25,7 +25,8 @@ pub(super) fn start(options: &[&str]) -> Node {
 
 /// The sum of a figure of `stats shards`.
 pub(super) fn total(client: &mut Client, name: &str) -> u64 {
-    (0..CORES).map(|core| client.stat("shards", &format!("{core}:{name}")).parse::<u64>().unwrap()).sum()
+    let cores_count: usize = client.stat("", "threads").parse().unwrap();
+    (0..cores_count).map(|core| client.stat("shards", &format!("{core}:{name}")).parse::<u64>().unwrap()).sum()
 }
 
 /// A number, repeated: in a record of one of two lengths, or in pages.

@@ -9,6 +9,7 @@ use support::wait::until;
 
 use super::crossing::{start, total};
 use crate::disk::folder::Site;
+use crate::flash::FlashFile;
 
 const KEYS_COUNT: usize = 100;
 
@@ -84,6 +85,52 @@ fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
     }
     let mut observer = server.connect();
     until(|| observer.stat("upstream", "0:write_saved") == (2 * KEYS_COUNT).to_string());
+}
+
+/// Symptom: with an upstream for one prefix, every miss of another core's key woke that core. Cure: readers know the prefixes.
+#[test]
+fn only_the_misses_of_keys_with_an_upstream_go_to_their_core() {
+    let source = MockUpstream::start();
+    let server = start(&["--upstream", &source.option("u:")]);
+    let (mut client, mut memcached, mut observer) = (connect(&server), server.connect(), server.connect());
+    let each = |form: &str| (0..KEYS_COUNT).map(|key| form.replace("KEY", &key.to_string())).collect::<Vec<_>>().join("; ");
+    for (database, name) in [(0, "sKEY"), (0, "uKEY"), (1, "u:KEY")] {
+        let before = total(&mut observer, "read_directly");
+        assert_eq!(client.ask(&format!("SELECT {database}; {}", each(&format!("GET {name}")))), format!("OK; {}", each("nil")));
+        assert!(total(&mut observer, "read_directly") - before > KEYS_COUNT as u64 / 2, "{name}");
+    }
+    assert!(source.calls().is_empty());
+    assert_eq!(client.ask("SELECT 0"), "OK");
+    for key in (0..KEYS_COUNT).map(|key| format!("{key:02}")) {
+        ["u:r", "u:m", "u:{t}"].iter().for_each(|stem| source.put(&format!("{stem}{key}"), &key));
+        assert_eq!(client.ask(&format!("GET u:r{key}; MGET s u:{{t}}{key}")), format!("{key}; nil {key}"));
+        memcached.ask(format!("get u:m{key}\r\n"), &format!("VALUE u:m{key} 0 2\r\n{key}\r\nEND\r\n"));
+    }
+    // The base64 of `u:0` to `u:9`.
+    for (key, letter) in "wxyz012345".chars().enumerate() {
+        source.put(&format!("u:{key}"), "v");
+        memcached.ask(format!("mg dTo{letter} b v\r\n"), "VA 1\r\nv\r\n");
+    }
+}
+
+/// Symptom: with one value on flash, each part of a transaction woke its core. Cure: only a cold key of the transaction does.
+#[test]
+#[ignore = "slow"]
+fn engines_are_borrowed_for_a_transaction_beside_cold_values() {
+    let file = FlashFile::new();
+    let server = file.start_cold(&["--cores", "4"]);
+    let mut client = connect(&server);
+    (0..KEYS_COUNT).for_each(|key| assert_eq!(client.ask(&format!("SET cold{key} v; EXISTS cold{key}")), "OK; 1"));
+    expect_borrowing(
+        &server,
+        &mut client,
+        "MULTI; STRLEN aKEY; HLEN bKEY; LPOP cKEY; EXEC",
+        "OK; QUEUED; QUEUED; QUEUED; 0 0 nil",
+    );
+    for key in 1..KEYS_COUNT {
+        let answer = client.ask(&format!("MULTI; HLEN b{key}; APPEND cold{key} w; APPEND cold0 w; EXEC"));
+        assert!(answer.ends_with(&format!("; 0 2 {}", key + 1)), "{answer}");
+    }
 }
 
 /// The index hashes a key with a hash tag by its stored bytes, which differ from the name outside database 0.

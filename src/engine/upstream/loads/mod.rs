@@ -22,7 +22,7 @@
 use crate::call::{Deadline, Kind};
 use crate::command::Command;
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Encoding, Key, KeyBuffer, database_of};
 use crate::time::Monotonic;
 use crate::upstream::Rules;
 
@@ -152,9 +152,9 @@ use planted;
 
 impl Loads {
     /// The index of the rule of a stored key.
+    #[inline(always)]
     fn rule_of(&self, key: &[u8]) -> Option<usize> {
-        let (0, name) = database_of(key) else { return None };
-        self.rules.find(name)
+        self.rules.find_stored(key)
     }
 
     fn count(&mut self, rule: usize) -> &mut LoadCounts {
@@ -163,6 +163,7 @@ impl Loads {
     }
 
     /// Supersedes the load and the remembered absence of a key that is written or deleted.
+    #[cold]
     fn overtake(&mut self, key: &[u8]) {
         if planted!(self, WriteUnnoticed) {
             return;
@@ -174,7 +175,7 @@ impl Loads {
 }
 
 impl Engine {
-    /// Loads misses under the prefixes of these rules from now on.
+    /// Loads misses under the prefixes of these rules from now on. Must precede `expose`, which gives readers the rules.
     pub(crate) fn load_by(&mut self, rules: Rules) {
         self.loads = (!rules.is_empty()).then(|| {
             Box::new(Loads {
@@ -204,6 +205,10 @@ impl Engine {
         self.loads.is_some()
     }
 
+    pub(in crate::engine) fn upstream_rules(&self) -> Rules {
+        self.loads.as_ref().map(|loads| loads.rules.clone()).unwrap_or_default()
+    }
+
     /// Whether a client's key has an upstream.
     #[inline(always)]
     pub(crate) fn key_has_upstream(&self, key: &Key<'_>) -> bool {
@@ -211,7 +216,7 @@ impl Engine {
         fn has_rule(engine: &Engine, key: &Key<'_>) -> bool {
             key.decode(&mut KeyBuffer::new()).is_some_and(|key| engine.has_upstream(key.bytes))
         }
-        self.has_upstreams() && has_rule(self, key)
+        self.has_upstreams() && if key.encoding == Encoding::Plain { self.has_upstream(key.bytes) } else { has_rule(self, key) }
     }
 
     /// Whether a command or a transaction may access a key that has an upstream.
@@ -223,32 +228,20 @@ impl Engine {
             engine.each_key(command, |key| is_met |= engine.key_has_upstream(key));
             is_met
         }
-        self.has_upstreams() && meets(self, command)
+        self.has_upstreams() && if is_wide(&command.verb) { meets(self, command) } else { self.key_has_upstream(&command.key) }
     }
 
     /// Whether this stored key has an upstream.
     #[inline(always)]
     pub(in crate::engine) fn has_upstream(&self, key: &[u8]) -> bool {
-        #[cold]
-        #[inline(never)]
-        fn has_rule(loads: &Loads, key: &[u8]) -> bool {
-            loads.rule_of(key).is_some()
-        }
-        self.loads.as_deref().is_some_and(|loads| has_rule(loads, key))
+        self.loads.as_deref().is_some_and(|loads| loads.rule_of(key).is_some())
     }
 
     /// Supersedes the load of a stored key that is written, here or on another node.
     #[inline(always)]
     pub(in crate::engine) fn overtake_load(&mut self, key: &[u8]) {
-        #[cold]
-        #[inline(never)]
-        fn overtake(loads: &mut Loads, key: &[u8]) {
-            if loads.rule_of(key).is_some() {
-                loads.overtake(key);
-            }
-        }
-        if let Some(loads) = &mut self.loads {
-            overtake(loads, key);
+        if let Some(loads) = self.loads.as_mut().filter(|loads| loads.rule_of(key).is_some()) {
+            loads.overtake(key);
         }
     }
 
