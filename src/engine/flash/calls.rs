@@ -166,7 +166,7 @@ impl CopyNeed {
 }
 
 /// Whether a command looks at the values of its keys.
-pub(super) fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
+pub(in crate::engine) fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
     let is_option =
         |word: &&[u8]| ["get", "ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
     match spec.name {

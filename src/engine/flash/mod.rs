@@ -71,6 +71,7 @@ pub(super) use self::access::value_of;
 pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished, Urgency};
 use self::backing::{BackingWalk, Backings};
 pub(crate) use self::calls::CopyNeed;
+pub(super) use self::calls::needs_values;
 use self::cleaning::Scan;
 use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;

@@ -49,7 +49,8 @@ impl Core {
     /// Handles the results of loads, starts new loads, and answers the waiting requests. Returns whether any was answered.
     #[inline]
     pub(in crate::runtime) fn attend_loads(&mut self) -> bool {
-        let Some(mut loading) = self.loading.take() else { return false };
+        // A value that is stored in the middle of another core's script would change a key under it.
+        let Some(mut loading) = self.loading.take_if(|_| !self.context.shard.engine.is_frozen()) else { return false };
         let any = self.attend(&mut loading);
         self.loading = Some(loading);
         any
@@ -58,7 +59,10 @@ impl Core {
     /// Whether `attend_loads` has something to do at once.
     #[inline]
     pub(in crate::runtime) fn has_news_of_loads(&self) -> bool {
-        self.loading.as_ref().is_some_and(|loading| !loading.results.is_empty() || self.context.shard.engine.has_load_news())
+        let engine = &self.context.shard.engine;
+        self.loading
+            .as_ref()
+            .is_some_and(|loading| (!loading.results.is_empty() || engine.has_load_news()) && !engine.is_frozen())
     }
 
     fn attend(&mut self, loading: &mut Loading) -> bool {

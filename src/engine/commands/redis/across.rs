@@ -60,6 +60,7 @@ impl Owners<'_, '_> {
         for Here { engine, .. } in &mut others {
             engine.advance(now);
             engine.set_writer(writer);
+            engine.begin_step(step.spec.flags & flag::WRITE != 0);
             engine.begin_overdraft();
         }
         let mut run = |first: &mut dyn Keys| run(&mut Across { first, others: &mut others, index_of: self.index_of });

@@ -22,7 +22,7 @@ use crate::call::scripts::{Host, Scripts, Step, is_script};
 use crate::call::words::with_words;
 use crate::call::{Answer, Deadline, Done, Event, Fault, Keys, Large, Protocol, Put, Stored};
 use crate::command::{Call, Wait};
-use crate::engine::Engine;
+use crate::engine::{Engine, flash};
 use crate::time::Timestamp;
 
 /// Some engines that one thread has locked, in the order of their cores.
@@ -77,8 +77,8 @@ impl<'a> LockedRun<'a> {
         Self { engines, index_of, origin, database: 0, may_restart: false, steps_count: 0 }
     }
 
-    /// Executes one command. False if it has had no effect: memory is short, the command would block, or its script took long before its
-    /// first write.
+    /// Executes one command. False if it has had no effect: memory is short, the command would block, or its script took long or met a
+    /// cold value before its first write.
     pub fn call(&mut self, call: Call, words: &[u8], ran: &mut Ran) -> bool {
         self.may_restart = true;
         self.admit_all(std::iter::once((call, words)))
@@ -140,6 +140,15 @@ impl<'a> LockedRun<'a> {
             self.scripts().tally.on_all_cores_count.fetch_add(1, Relaxed);
         }
         done
+    }
+
+    /// Whether a command of a script would make all locked cores wait for the flash tier.
+    fn needs_cold_value(&mut self, step: &Step<'_>) -> bool {
+        let (Self { engines, index_of, database, .. }, mut is_cold) = (self, false);
+        if engines.first().has_flash() && flash::needs_values(step.spec, step.words) {
+            step.each_key(|name| is_cold |= engines.get(index_of(name, *database)).is_name_cold(name, *database));
+        }
+        is_cold
     }
 
     fn run_step(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
@@ -205,6 +214,9 @@ impl Host for LockedRun<'_> {
     }
 
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
+        if self.may_restart && !step.must_go_on && self.needs_cold_value(step) {
+            return Err(Fault::Busy);
+        }
         self.steps_count += 1;
         self.run_step(step, run)
     }

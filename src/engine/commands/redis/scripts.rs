@@ -38,6 +38,7 @@ impl Engine {
     ) -> Result<Done, Fault> {
         self.advance(now);
         self.set_writer(writer);
+        self.begin_step(step.spec.flags & flag::WRITE != 0);
         let done = Here::new(self, database, now).execute(step, run);
         self.set_writer(-1);
         self.trim_joined();

@@ -104,6 +104,12 @@ impl Engine {
         self.loads.iter_mut().for_each(|loads| loads.sight = Sight::Write);
     }
 
+    /// Declares whether the next command on locked engines may change the keys that it looks up. It sees no stale value.
+    #[inline]
+    pub(in crate::engine) fn begin_step(&mut self, writes: bool) {
+        self.loads.iter_mut().for_each(|loads| loads.sight = if writes { Sight::Write } else { Sight::Read });
+    }
+
     /// Applies the rules above to a key with an upstream that is about to be looked up.
     #[cold]
     #[inline(never)]

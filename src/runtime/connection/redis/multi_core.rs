@@ -16,6 +16,7 @@ use super::blocking;
 use super::route::{self, Footprint, Request, Route, Routed, Situation};
 use crate::buffer::Buffer;
 use crate::call::batch::{self, Batch};
+use crate::call::scripts::is_script;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, Registry};
 use crate::command::{Call, Reply, Wait};
@@ -218,6 +219,10 @@ impl<'a> Plan<'a> {
         if is_refused { Err(Obstacle::Lasting) } else { Ok(()) }
     }
 
+    fn is_script(&self) -> bool {
+        matches!(self.request, Request::Call { call, .. } if self.registry.spec(call.number).is_some_and(is_script))
+    }
+
     /// Visits the name and database id of each key that the request names, or that its connection watches.
     fn each_key(&self, mut visit: impl FnMut(&[u8], u8)) {
         for (call, words) in self.request.calls() {
@@ -234,7 +239,9 @@ impl<'a> Plan<'a> {
             if self.footprint.open_databases.iter().any(|&database| engine.has_loans_in(database)) {
                 return Err(Obstacle::Brief);
             }
-            if self.footprint.open_databases.iter().any(|&database| engine.has_stubs_in(database)) {
+            // A script starts again on the thread if it meets a cold value before its first write, and reads later ones at once.
+            let may_meet_cold = self.footprint.open_databases.iter().any(|&database| engine.has_stubs_in(database));
+            if may_meet_cold && (!self.is_script() || engine.is_flash_slow()) {
                 return Err(Obstacle::Lasting);
             }
             (has_locks, has_stubs) = (has_locks | engine.has_locked_keys(), has_stubs | engine.has_stubs());

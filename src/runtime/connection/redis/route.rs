@@ -226,7 +226,8 @@ impl Footprint {
 
     fn add_database(&mut self, database: u8, context: &Context) {
         self.open_databases.push(database);
-        self.meets_upstream |= database == 0 && context.shard.engine.has_upstreams();
+        // A script loads no key that it has not declared, but its reply waits for the upstreams of its writes.
+        self.meets_upstream |= database == 0 && context.shard.engine.has_writing_upstreams();
         // Any name routes to the core of a database that has only one.
         self.add_key(b"-", database, context);
         if database < TOGETHER {

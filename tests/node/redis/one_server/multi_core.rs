@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use support::mock_upstream::MockUpstream;
 use support::random::Random;
 use support::redis::Redis;
 use support::wait::until;
@@ -68,6 +69,51 @@ fn cold_values_of_another_database_send_no_script_to_the_thread() {
     assert!(count > 100, "{count}");
     assert_eq!(client.ask(&format!("SELECT 0; EVALSHA {script} 0")), "OK; cold");
     assert_eq!(statistic(&mut client, "scripts_on_all_cores"), count);
+}
+
+#[test]
+fn only_a_cold_value_before_its_first_write_sends_a_script_to_the_thread() {
+    let file = FlashFile::new();
+    let node = file.start_cold(&["--cores", "4"]);
+    let mut client = connect(&node);
+    client.ask(&super::mset(8, "cold"));
+    until(|| client.ask(&format!("EXISTS{}; INFO flash", super::keys(8))).contains("flash_values:8"));
+    let mut run = |script: &str, answer: &dyn Fn(usize) -> String| {
+        let before = statistic(&mut client, "scripts_on_all_cores");
+        (0..8).for_each(|key| assert_eq!(client.call(&["EVAL", script, "0", &key.to_string()]), answer(key), "{script}"));
+        statistic(&mut client, "scripts_on_all_cores") - before
+    };
+    let needs_no_value = "return {redis.call('get', 'none' .. ARGV[1]), redis.call('strlen', 'k' .. ARGV[1])}";
+    until(|| run(needs_no_value, &|_| "nil 4".into()) == 8);
+    until(|| run("redis.call('del', 'none' .. 0) return redis.call('get', 'k' .. ARGV[1])", &|_| "cold".into()) == 8);
+    let reads_first = "redis.call('get', 'k' .. ARGV[1]) return redis.call('incr', 'runs' .. 0)";
+    assert_eq!(run(reads_first, &|key| (key + 1).to_string()), 0);
+}
+
+#[test]
+fn a_script_that_builds_names_runs_on_the_cores_beside_an_upstream() {
+    let source = MockUpstream::start();
+    source.put("u:cached", "7");
+    source.put("u:other", "8");
+    let server = start(&format!("--cores 4 --upstream {}", source.option("u:")));
+    let mut client = connect(&server);
+    assert_eq!(client.ask("GET u:cached"), "7");
+    let script =
+        "redis.call('set', 'k' .. 0, 1) return {redis.call('get', 'u:' .. 'cached'), redis.call('get', 'u:' .. 'other')}";
+    until(|| {
+        assert_eq!(client.call(&["EVAL", script, "0"]), "7 nil");
+        statistic(&mut client, "scripts_on_all_cores") > 0
+    });
+    assert_eq!(source.count("GET", "u:other"), 0);
+    // A script's write supersedes the load that is under way.
+    let mut reader = connect(&server);
+    source.close_gate();
+    reader.send("GET u:other");
+    source.await_count("GET", "u:other", 1);
+    assert_eq!(client.call(&["EVAL", "return redis.call('set', 'u:' .. 'other', 9)", "0"]), "OK");
+    source.open_gate();
+    assert!(["8", "9"].contains(&reader.answer().as_str()));
+    assert_eq!(client.ask("GET u:other"), "9");
 }
 
 #[test]
