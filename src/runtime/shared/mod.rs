@@ -16,6 +16,7 @@
 //! | `event_order` | the events that wait for earlier writes on other cores |
 //! | `waiters`, `waiter_keys`, `hash_filter` | the blocked clients; the other keys that a write reaches through them; a test for both without a lock |
 //! | `watches` | the keys that connections watch |
+//! | `retries` | the moment at which a request that waits for engines goes to the transaction thread |
 //! | `copies` | commands on copies of their keys |
 //! | `sequencer_faults` | injected faults, for tests |
 //!
@@ -33,6 +34,7 @@ pub(crate) mod outages;
 pub(crate) mod pubsub_queue;
 pub(crate) mod refusals;
 pub(crate) mod requests;
+mod retries;
 pub(crate) mod sequencer_faults;
 pub(crate) mod services;
 pub(crate) mod settings;

@@ -152,6 +152,7 @@ pub struct Services {
     pub(crate) awaited_keys_count: AtomicUsize,
     /// The number of those keys that are the stream of a blocked consumer.
     pub(crate) consumed_keys_count: AtomicUsize,
+    pub(in crate::runtime) retries: super::retries::Retries,
     pub(crate) watches: super::watches::Watches,
     /// The number of blocked clients that have gone, and whose withdrawal the transaction thread has not handled yet.
     pub(crate) withdrawals_count: AtomicUsize,
@@ -261,6 +262,7 @@ impl Services {
             waiters: Mutex::new(waiters),
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
+            retries: Default::default(),
             watches: Default::default(),
             withdrawals_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),

@@ -4,7 +4,7 @@
 //!   lock the cores of its footprint (`route`) --> execute their pending batches --> run --> unlock
 //!
 //!   a blocking command finds nothing --> its client is parked before the engines are unlocked
-//!   a key is locked for a moment; a batch needs its owner --> the client tries again, for `RETRY_MS`
+//!   a key is locked for a moment; a batch needs its owner --> the client tries again for a while (`shared::retries`)
 //!   a value is cold or long; memory is short; a disk is behind;
 //!   a script is slow before its first write --> the transaction thread, which can wait
 //! ```
@@ -76,7 +76,7 @@ pub(in crate::runtime::connection) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Option<Outcome> {
-    if !client.replies.is_empty() || route::general(&routed.footprint, routed.situation) != Route::Locked {
+    if !client.replies.is_empty() {
         return None;
     }
     let request = routed.request;
@@ -94,11 +94,18 @@ pub(in crate::runtime::connection) fn execute(
             answer(client, requester, (request, &ran.reply), framing, context, output);
             Some(Outcome::Done)
         }
-        Err(Obstacle::Brief) if context.at < *client.input.starved_since.get_or_insert(context.at) + RETRY_MS => {
-            return Some(Outcome::Blocked);
+        Err(Obstacle::Brief) => {
+            let since = *client.input.starved_since.get_or_insert(context.at);
+            if !context.mesh.shared.services.retries.must_end(since, context.at) {
+                return Some(Outcome::Blocked);
+            }
+            None
         }
         Err(Obstacle::LongScript) if !context.mesh.shared.services.scripts.runs.has_busy() => return Some(Outcome::Blocked),
-        Err(_) => None,
+        Err(_) => {
+            context.mesh.shared.services.retries.note_thread_needed(context.at);
+            None
+        }
     };
     client.input.starved_since = None;
     if ran.reply.capacity() <= REPLY_KEPT_BYTES_MAX {
@@ -115,6 +122,9 @@ fn attempt(
     context: &mut Context,
     ran: &mut Ran,
 ) -> Result<Effect, Obstacle> {
+    if route::general(&footprint, situation) != Route::Locked {
+        return Err(Obstacle::Lasting);
+    }
     let reader: Reader = (context.shard.id, requester.id, requester.generation);
     let has_watch = !matches!(request, Request::Call { .. } | Request::Exec { watches: false, .. });
     let watches = &context.mesh.shared.services.watches;
@@ -372,8 +382,6 @@ fn bytes_read(registry: &Registry, call: Call, words: &[u8], size_of: &mut dyn F
 
 const READING_WHOLE_KEYS: [&str; 8] = ["bitop", "copy", "lcs", "mget", "pfcount", "pfmerge", "rename", "renamenx"];
 const OK: &[u8] = b"+OK\r\n";
-/// The time for which a request tries again, in milliseconds. On the thread it locks its keys, and others then meet those locks.
-const RETRY_MS: u64 = 8;
 /// The most bytes that the commands of a request read of whole keys: about a millisecond.
 const READ_BYTES_MAX: usize = 256 << 10;
 /// The longest buffer that is kept for the next reply, in bytes.
