@@ -47,7 +47,6 @@ use crate::observe::Observer;
 use crate::routing::{Routes, ShardId};
 use crate::runtime::core::cluster::Resolve;
 use crate::runtime::core::{CoreDeps, ToCore};
-use crate::runtime::io::event_loop::Sleepers;
 use crate::runtime::io::listener::Listener;
 use crate::runtime::mesh::Mesh;
 use crate::runtime::os::clock::Clock;
@@ -55,7 +54,7 @@ use crate::runtime::shared::backend::Backend;
 use crate::runtime::shared::requests::{ControlRequest, MembersRequest};
 use crate::runtime::shared::services::Services;
 use crate::runtime::shared::{CoreState, Shared};
-use crate::runtime::{self, CoreStart, Hooks, IoBackend};
+use crate::runtime::{self, CoreStart, Hooks, IoBackend, Siblings};
 use crate::shard::Shard;
 use crate::{engine, limits, protocol};
 
@@ -527,7 +526,7 @@ impl Starter<'_> {
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
         let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());
-        let (sleepers, idle_timeout_s) = (Sleepers::new(cpus.len()), self.options.idle_timeout_s);
+        let (siblings, idle_timeout_s) = (Siblings::new(cpus.len()), self.options.idle_timeout_s);
         for (index, mesh) in Mesh::of_node(self.shared).into_iter().enumerate() {
             let ((inbox_sender, inbox), (gate, listeners)) = (unbounded(), bounded(1));
             inboxes.push(inbox_sender);
@@ -535,7 +534,7 @@ impl Starter<'_> {
             let deps = self.deps(index as u16, mesh, inbox, restored.clone(), keeper.config());
             let (hooks, ready) = (hooks(&mut loading, listeners, &mut drained), ready_sender.clone());
             let start =
-                CoreStart { cpu: cpus[index], backend: self.io, idle_timeout_s, hooks, sleepers: Some(sleepers.clone()) };
+                CoreStart { cpu: cpus[index], backend: self.io, idle_timeout_s, hooks, siblings: Some(siblings.clone()) };
             let started = runtime::start_core_with(deps, start, index as u16, move |result| drop(ready.send(result)));
             threads.push(started.map_err(StartError::no_thread)?);
         }

@@ -42,7 +42,7 @@ use std::time::Duration;
 use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 
 use self::core::{Core, CoreDeps};
-use self::io::event_loop::{Pump, Sleepers};
+use self::io::event_loop::{NodeListeners, Pump, Sleepers};
 use self::io::listener::Listener;
 use self::shared::backend::Backend;
 
@@ -84,8 +84,21 @@ pub(crate) struct CoreStart {
     pub backend: Backend,
     pub idle_timeout_s: u32,
     pub hooks: Hooks,
-    /// The same for all cores of a node; `None` if they do not visit each other.
-    pub sleepers: Option<Sleepers>,
+    /// `None` if the cores of the node do no work for each other.
+    pub siblings: Option<Siblings>,
+}
+
+/// The tables through which the event loops of a node work for each other. Each core gets a clone.
+#[derive(Clone)]
+pub(crate) struct Siblings {
+    sleepers: Sleepers,
+    listeners: NodeListeners,
+}
+
+impl Siblings {
+    pub fn new(cores_count: usize) -> Self {
+        Self { sleepers: Sleepers::new(cores_count), listeners: NodeListeners::new(cores_count) }
+    }
 }
 
 /// Work on a core's thread that may block.
@@ -118,7 +131,7 @@ pub fn start_core(
 ) -> Result<std::thread::JoinHandle<Result<(), String>>, IoError> {
     let CoreOptions { cpu, io, idle_timeout_s, listeners } = options;
     let hooks = Hooks { before: Box::new(|_| Ok(listeners)), after: Box::new(|_| Ok(())) };
-    start_core_with(deps, CoreStart { cpu, backend: io.into(), idle_timeout_s, hooks, sleepers: None }, index, ready)
+    start_core_with(deps, CoreStart { cpu, backend: io.into(), idle_timeout_s, hooks, siblings: None }, index, ready)
 }
 
 /// As `start_core`. An error of `hooks.before` goes to `ready`; one of `hooks.after` is the thread's result.
@@ -149,10 +162,13 @@ pub(crate) fn start_core_with(
 
 /// The life of a core. Its I/O outlives the last hook, because other threads know the descriptors that wake it.
 async fn run_core(mut core: Core, start: CoreStart, ready: impl FnOnce(IoResult<()>)) -> Result<(), String> {
-    let CoreStart { backend, idle_timeout_s, hooks, sleepers, .. } = start;
+    let CoreStart { backend, idle_timeout_s, hooks, siblings, .. } = start;
     let listeners = (hooks.before)(&mut core);
     let mut pump = report(listeners.and_then(|listeners| Pump::on(backend, core, listeners, idle_timeout_s)), ready)?;
-    sleepers.into_iter().for_each(|sleepers| pump.join_sleepers(sleepers));
+    if let Some(Siblings { sleepers, listeners }) = siblings {
+        pump.join_sleepers(sleepers);
+        pump.share_listeners(listeners);
+    }
     let core = pump.serve().await.map_err(|error| error.to_string())?;
     core.close_log().and((hooks.after)(core))
 }

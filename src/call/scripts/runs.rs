@@ -32,13 +32,14 @@ pub(crate) struct Runs {
     /// Scripts that have ended by each [`Ending`].
     ended: [AtomicU64; Ending::ALL.len()],
     listed: Mutex<Vec<Arc<Run>>>,
+    listed_count: AtomicU32,
     busy_count: AtomicU32,
 }
 
 /// One script that takes long.
 #[derive(Default)]
 pub(crate) struct Run {
-    /// The cores that it holds up.
+    /// The cores that it holds up. It runs on the thread of the first.
     cores: Vec<u16>,
     is_busy: AtomicBool,
     has_written: AtomicBool,
@@ -66,7 +67,7 @@ impl Ending {
 
 impl Default for Runs {
     fn default() -> Self {
-        let (clock, cpu_clock, held_bytes, ended, listed, busy_count) = Default::default();
+        let (clock, cpu_clock, held_bytes, ended, listed, listed_count, busy_count) = Default::default();
         Self {
             clock,
             cpu_clock,
@@ -76,6 +77,7 @@ impl Default for Runs {
             held_bytes,
             ended,
             listed,
+            listed_count,
             busy_count,
         }
     }
@@ -96,6 +98,17 @@ impl Runs {
     #[inline]
     pub fn has_busy(&self) -> bool {
         self.busy_count.load(Relaxed) > 0
+    }
+
+    /// Whether a script has run for long enough to be listed.
+    #[inline]
+    pub fn has_long(&self) -> bool {
+        self.listed_count.load(Relaxed) > 0
+    }
+
+    /// Visits each core whose thread runs a listed script. No such script ends meanwhile, so that thread stays out of its event loop.
+    pub fn each_occupied(&self, visit: impl FnMut(u16)) {
+        self.listed().iter().filter_map(|run| run.cores.first().copied()).for_each(visit);
     }
 
     /// `SCRIPT KILL`: ends the scripts that have not written.
@@ -158,6 +171,7 @@ impl Runs {
         }
         if is_new {
             self.listed().push(run.clone());
+            self.listed_count.fetch_add(1, Relaxed);
         }
         if run.is_stopped.load(Relaxed) || run.is_killed.load(Relaxed) {
             return Some(Ending::Killed);
@@ -176,6 +190,7 @@ impl Runs {
     /// A listed script is over.
     pub fn leave(&self, run: &Arc<Run>) {
         self.listed().retain(|other| !Arc::ptr_eq(other, run));
+        self.listed_count.fetch_sub(1, Relaxed);
         self.busy_count.fetch_sub(run.is_busy.load(Relaxed).into(), Relaxed);
     }
 

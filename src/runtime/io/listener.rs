@@ -142,6 +142,17 @@ impl Listener {
         Ok(Self { fd: socket.into(), name: path.display().to_string(), balanced: true, is_redis: false })
     }
 
+    /// Accepts up to `count_max` connections that wait. No other thread may use the listener meanwhile.
+    pub(super) fn accept_waiting(&self, count_max: usize) -> Vec<OwnedFd> {
+        let socket = SockRef::from(&self.fd);
+        let Ok(was_nonblocking) = socket.nonblocking().and_then(|was| socket.set_nonblocking(true).map(|()| was)) else {
+            return Vec::new();
+        };
+        let accepted = std::iter::from_fn(|| socket.accept().ok()).map(|(socket, _)| socket.into()).take(count_max).collect();
+        _ = socket.set_nonblocking(was_nonblocking);
+        accepted
+    }
+
     /// Lets no new TCP handshake begin, but lets those that have begun finish. It has no effect on a unix socket, which
     /// connects in one step, or if the kernel refuses the filter.
     pub fn ignore_newcomers(&self) {

@@ -141,6 +141,24 @@ fn a_script_that_has_not_written_is_killed_from_another_core() {
     assert_eq!(other.ask("GET k"), "nil");
 }
 
+/// Symptom: half of the new connections hung, so `redis-cli SCRIPT KILL` worked by luck. Cause: the kernel gave them to the listener of
+/// the script's core. Cure: the other cores accept for it.
+#[test]
+fn every_new_connection_is_answered_during_an_endless_script() {
+    for io in ["auto", "epoll"] {
+        let ports = free_ports(2);
+        let (server, port, _token) = start_with_token(&["--io", io, "--shard_ports", &ports.to_string()]);
+        let [mut runner, mut other] = start_script(ports, "redis.call('set', KEYS[1], 'kept') while true do end");
+        until(|| other.ask("SCRIPT KILL").starts_with("UNKILLABLE"));
+        let mut newcomers = [(); 24].map(|()| connect(&server));
+        newcomers.iter_mut().for_each(|client| assert!(client.ask("SCRIPT KILL").starts_with("UNKILLABLE")));
+        assert_eq!(post(port, "actions/kill_scripts", &serde_json::json!({})).status, 200);
+        assert!(runner.answer().contains("executed in part"));
+        newcomers.iter_mut().for_each(|client| assert_eq!(client.ask("GET k"), "kept"));
+        (0..24).for_each(|_| assert_eq!(connect(&server).ask("PING"), "PONG"));
+    }
+}
+
 #[test]
 fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
     let ports = free_ports(2);

@@ -104,6 +104,7 @@ impl Pump {
         self.swept_s = second;
         self.idle_timeout_s = self.core.shared().services.idle_timeout_s(self.idle_timeout_s);
         self.review_long_answers();
+        self.accept_for_others();
         if self.core.shared().services.settings.limits_output() {
             self.enforce_output_limits();
         }

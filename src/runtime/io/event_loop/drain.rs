@@ -81,7 +81,7 @@ impl Pump {
             Stage::ShutDown if self.accepting > 0 => self.cancel_accepts(),
             Stage::ShutDown => {
                 drain.stage = Stage::Deaf;
-                self.listeners.clear();
+                self.listeners = Default::default();
                 self.core.shared().listening.fetch_sub(1, AcqRel);
             }
             Stage::Listening | Stage::Deaf => {}

@@ -38,9 +38,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use socket2::SockAddr;
 
+pub(crate) use self::accept::NodeListeners;
 use self::close::Lingering;
 use self::disk::Transfers;
 use self::drain::Drain;
@@ -143,7 +145,9 @@ pub struct Pump {
     doorbell: Rc<Doorbell>,
     doorbell_value: Box<u64>,
     wait_signal: WaitSignal,
-    listeners: Vec<Listener>,
+    listeners: Arc<[Listener]>,
+    /// `None` if the cores of this node do not accept for each other.
+    node_listeners: Option<NodeListeners>,
     sockets: Vec<Option<Socket>>,
     /// Completions of the last `enter`.
     completions: Vec<Completion>,
@@ -232,7 +236,8 @@ impl Pump {
             driver,
             doorbell,
             doorbell_value: Box::new(0),
-            listeners: Vec::new(),
+            listeners: Arc::default(),
+            node_listeners: None,
             sockets: Vec::new(),
             completions: Vec::with_capacity(1024),
             spare: Vec::with_capacity(1024),
@@ -271,7 +276,7 @@ impl Pump {
     }
 
     fn listen(&mut self, listeners: Vec<Listener>) {
-        self.listeners = listeners;
+        self.listeners = listeners.into();
         (0..self.listeners.len()).for_each(|index| self.arm_accept(index));
     }
 

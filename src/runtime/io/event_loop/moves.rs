@@ -46,6 +46,10 @@ impl Pump {
     #[inline]
     fn better_core(&self, id: u32) -> Option<ShardId> {
         let connection = &self.core.connections[id as usize];
+        // The other core may be the one that runs the script.
+        if self.core.shared().services.scripts.runs.has_long() && !connection.is_peer() {
+            return None;
+        }
         // A link is of use on one core only, whatever the load.
         if let Some(core) = connection.belongs_to().filter(|&core| connection.is_peer() || self.steering.has_room(core)) {
             return Some(core);
