@@ -12,7 +12,7 @@
 //!
 //! Lives here: walks over the keys of a node and of its ring. Not here: the walk over one core's (`engine`), why KEYS, DBSIZE and
 //! FLUSHDB meet each key once while the ring changes (`exact`), why SCAN survives the death of a node (`stages`), FLUSHDB (`flush`),
-//! RANDOMKEY (`random`).
+//! RANDOMKEY (`random`), whole walks on a standalone node (`alone`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use self::exact::Tellers;
+use self::names::Names;
 pub(super) use self::share::Share;
 use self::stages::Stages;
 use super::super::control::Cores;
@@ -43,9 +44,11 @@ use crate::shard::Shard;
 use crate::time::Timestamp;
 use crate::types::glob;
 
+mod alone;
 mod exact;
 mod flush;
 pub(super) mod losers;
+mod names;
 mod random;
 mod share;
 mod stages;
@@ -89,6 +92,9 @@ pub struct Look {
     /// The walk runs without the global lock of a standalone node, and is void if it could see a part of a request.
     #[serde(skip)]
     is_unlocked: bool,
+    /// On a standalone node, each core deletes the keys that it finds, and names them only if that has failed.
+    #[serde(skip)]
+    deletes: bool,
     /// Where the walk goes on.
     core: usize,
     spot: u64,
@@ -281,24 +287,19 @@ impl Keyspace {
     }
 
     fn keys(&self, look: &Look, count_max: usize, answer: &mut Answer<'_>) -> Result<(), Refusal> {
-        // A node of an older release may tell of a key that another one has told of.
-        let tidy = |names: &mut Vec<Vec<u8>>| {
-            names.sort_unstable();
-            names.dedup();
-        };
-        let (mut names, bytes) = self.look_at_all(look, |(names, bytes): &mut (Vec<_>, usize), found| {
-            *bytes += found.names.iter().map(Vec::len).sum::<usize>();
-            names.extend(found.names);
-            if names.len() >= count_max {
-                tidy(names);
+        let mut names = self.look_at_all(look, |names: &mut Names, found| {
+            found.names.iter().for_each(|name| names.push(name));
+            if names.count() >= count_max {
+                names.sort_and_dedup();
             }
-            *bytes <= KEYS_BYTES_MAX && names.len() < count_max
+            names.bytes() <= KEYS_BYTES_MAX && names.count() < count_max
         })?;
-        if bytes > KEYS_BYTES_MAX {
+        if names.bytes() > KEYS_BYTES_MAX {
             return Err("ERR the keys that match are longer than 64 MB together; use SCAN".into());
         }
-        tidy(&mut names);
-        answer.array(names.len().min(count_max));
+        // A node of an older release may tell of a key that another one has told of.
+        names.sort_and_dedup();
+        answer.array(names.count().min(count_max));
         names.iter().take(count_max).for_each(|name| answer.bulk(name));
         Ok(())
     }
@@ -357,6 +358,12 @@ impl Keyspace {
             view.nodes.iter().position(|node| node.peer == peer)
         });
         teller.map_or(0..self.nodes(), |node| node..node + 1)
+    }
+
+    /// The cores that may have a name that matches.
+    fn cores_for(&self, look: &Look) -> Range<usize> {
+        let only = look.only_hash().and_then(|hash| self.cores.ask_one(0, move |core| core.context.shard.routes.core_of(hash)));
+        only.map_or(0..self.cores.inboxes.len(), |core| usize::from(core.0)..usize::from(core.0) + 1)
     }
 
     /// Looks at every key once, in pieces, until `take` has enough. A walk that a change of the ring makes void begins again with a new `T`.
@@ -429,13 +436,12 @@ impl Keyspace {
         (tellers, is_agreed): (&Tellers, bool),
         take: &mut impl FnMut(&mut T, Matches) -> bool,
     ) -> Result<Option<T>, Refusal> {
+        let (mut all, first) = (T::default(), Look { budget: LOOKS_MAX, tellers: Some(tellers.clone()), ..look.clone() });
+        let Some(view) = view else { return Ok(self.walk_cores(first, &mut |found| take(&mut all, found)).then_some(all)) };
         let is_own = look.share.is_own && tellers.filling.is_empty();
-        let only = view.and_then(|view| look.only_hash().map_or(is_own.then_some(view.me), |hash| tellers.of(view, hash)));
-        let asked = |view| serving(view, tellers).filter(|(node, _)| only.is_none_or(|only| only == node.peer));
-        let others: Vec<Option<&Node>> =
-            view.map_or(vec![None], |view| asked(view).map(|(node, is_own)| (!is_own).then_some(node)).collect());
-        let first = Look { budget: LOOKS_MAX, tellers: Some(tellers.clone()), ..look.clone() };
-        let (mut all, mut open): (T, Vec<_>) = (T::default(), others.into_iter().map(|other| (other, first.clone())).collect());
+        let only = look.only_hash().map_or(is_own.then_some(view.me), |hash| tellers.of(view, hash));
+        let asked = serving(view, tellers).filter(|(node, _)| only.is_none_or(|only| only == node.peer));
+        let mut open: Vec<_> = asked.map(|(node, is_own)| ((!is_own).then_some(node), first.clone())).collect();
         while !open.is_empty() {
             let pieces = rpc::at_once(&open, |(other, look)| {
                 Some(other.map_or_else(|| Ok(self.look_here(look)), |node| self.look_there(node, look)))
@@ -495,8 +501,7 @@ impl Keyspace {
                 |core: &mut Core| core.context.shard.cluster.as_ref().is_some_and(|cluster| !cluster.reports().is_whole);
             all.is_filling = self.cores.ask(lacks).contains(&true);
         }
-        let only = look.only_hash().and_then(|hash| self.cores.ask_one(0, move |core| core.context.shard.routes.core_of(hash)));
-        let cores = only.map_or(0..self.cores.inboxes.len(), |core| usize::from(core.0)..usize::from(core.0) + 1);
+        let cores = self.cores_for(look);
         let (mut core, mut spot) = if look.core < cores.start { (cores.start, 0) } else { (look.core, look.spot) };
         for _ in 0..cores.len() + PIECES_MAX {
             if core >= cores.end {

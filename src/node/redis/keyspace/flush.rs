@@ -47,7 +47,7 @@ impl Keyspace {
             };
             return if is_flushed { Ok(()) } else { Err(INCOMPLETE.into()) };
         }
-        let look = Look { names_of: Some(database), ends_loads: database == 0, ..Look::default() };
+        let look = Look { names_of: Some(database), ends_loads: database == 0, deletes: true, ..Look::default() };
         let has_failed = self.look_at_all(&look, |has_failed: &mut bool, found| {
             *has_failed = !self.delete(database, found.names);
             !*has_failed
@@ -69,7 +69,7 @@ impl Keyspace {
 
     /// Deletes keys, wherever they are. False if that was not possible for all of them.
     fn delete(&self, database: u8, mut names: Vec<Vec<u8>>) -> bool {
-        if !self.is_alone() {
+        if names.is_empty() || !self.is_alone() {
             return names.chunks(FORWARDED_AT_ONCE).all(|names| self.delete_in_ring(database, names));
         }
         let Some(routes) = self.cores.ask_one(0, |core| core.context.shard.routes.clone()) else { return false };
@@ -99,17 +99,7 @@ impl Keyspace {
 
     /// Deletes keys of one core of a standalone node.
     fn delete_on(&self, core: usize, database: u8, names: Arc<[Vec<u8>]>) -> bool {
-        let try_once = move |Core { context, .. }: &mut Core| {
-            let engine = &mut context.shard.engine;
-            let is_done = context.shard.cluster.is_none()
-                && names.chunks(limits::BATCH_COMMANDS_MAX).all(|names| {
-                    let (commands, mut prefetch) = (deletes(names, database).collect::<Vec<_>>(), Prefetch::default());
-                    commands.iter().for_each(|command| engine.prefetch_line(&command.key, &mut prefetch));
-                    engine.prefetch_items(&mut prefetch);
-                    commands.iter().all(|command| engine.delete_unheard(command, context.now))
-                });
-            (is_done || !engine.waits_for_disk()).then_some(is_done)
-        };
+        let try_once = move |core: &mut Core| try_delete(core, database, &names);
         // Many deletes outrun a slow disk. They wait for it as long as a client's would.
         for _ in 0..limits::STARVED_MS_MAX / DISK_PAUSE_MS {
             match self.cores.ask_one(core, try_once.clone()) {
@@ -119,6 +109,19 @@ impl Keyspace {
         }
         false
     }
+}
+
+/// Deletes keys of this core of a standalone node. `None` if its disk is behind, false if it has failed otherwise.
+pub(super) fn try_delete(Core { context, .. }: &mut Core, database: u8, names: &[Vec<u8>]) -> Option<bool> {
+    let engine = &mut context.shard.engine;
+    let is_done = context.shard.cluster.is_none()
+        && names.chunks(limits::BATCH_COMMANDS_MAX).all(|names| {
+            let (commands, mut prefetch) = (deletes(names, database).collect::<Vec<_>>(), Prefetch::default());
+            commands.iter().for_each(|command| engine.prefetch_line(&command.key, &mut prefetch));
+            engine.prefetch_items(&mut prefetch);
+            commands.iter().all(|command| engine.delete_unheard(command, context.now))
+        });
+    (is_done || !engine.waits_for_disk()).then_some(is_done)
 }
 
 fn deletes(names: &[Vec<u8>], database: u8) -> impl Iterator<Item = Command<'_>> {

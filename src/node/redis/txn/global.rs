@@ -19,10 +19,8 @@ use crate::runtime::shared::sequencer_faults::OrderFault;
 
 /// Executes one command on all keys under the lock, and returns its reply.
 pub(super) fn answer(transactions: &mut Transactions, batch: &Batch) -> Vec<u8> {
-    match lock_for(transactions, batch) {
-        true => batch::calls(&batch.bytes).flat_map(|(call, words)| mixed::ask(transactions, call, words)).collect(),
-        false => local::busy(),
-    }
+    let (call, words) = batch::calls(&batch.bytes).next().unwrap_or_default();
+    if lock_for(transactions, batch) { mixed::ask(transactions, call, words) } else { local::busy() }
 }
 
 /// Whether a transaction with commands for the control plane needs the lock. It needs none if only one run of its commands touches
