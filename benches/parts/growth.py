@@ -19,7 +19,8 @@ from typing import NamedTuple
 from other_clients import Layout, Server, program_path, serve
 
 # The keys: `s` string, `p` HyperLogLog, `h` hash, `x` hash whose fields expire, `l` list, `e` set, `z` sorted set, `w` one with equal
-# scores, `g` places, `t` stream with pending entries in the group `g`. Keys with `2` are short. `M` is an element from the middle.
+# scores, `g` places, `t` stream with pending entries in the group `g`. Keys with `2` are short. `M` is an element from the middle,
+# and `DUMPED` the dump of a short string.
 CASES = """
 APPEND s x | BITCOUNT s 0 9 | BITFIELD s INCRBY u8 80 1 | BITFIELD_RO s GET u8 80 | BITPOS s 1 | BITOP AND o s2 s2 | GETBIT s 9
 SETBIT s 9 1 | GETRANGE s 0 9 | SUBSTR s 0 9 | SETRANGE s 9 abc | STRLEN s | GET s | GETEX s EX 9000 | DIGEST s | LCS s2 s2
@@ -61,7 +62,8 @@ XINFO CONSUMERS t g | XPENDING t g | XPENDING t g - + 3 | XPENDING t g - + 3 idl
 XREADGROUP GROUP g c COUNT 3 STREAMS t 0 | XREADGROUP GROUP g idle COUNT 3 STREAMS t 0 | XGROUP CREATE t new 0; XGROUP DESTROY t new
 XGROUP CREATECONSUMER t g new; XGROUP DELCONSUMER t g new | XCLAIM t g c 0 400 FORCE; XACK t g 400 | XNACK t g SILENT IDS 1 300
 XDEL t 200 | XDELEX t IDS 1 201 | XACKDEL t g IDS 1 202 | XTRIM t MINID 1 | XSETID t 9000000 | XADD t * f v
-XADD t * f v; XREADGROUP GROUP g c COUNT 1 STREAMS t > | XCFGSET t IDMP-MAXSIZE 9
+XADD t * f v; XREADGROUP GROUP g c COUNT 1 STREAMS t > | XCFGSET t IDMP-MAXSIZE 9 | XIDMPRECORD t producer message 600
+RESTORE o 0 DUMPED REPLACE | SET {r}a v; RECORD DEL r | CONFLICT GET h | FUNCTION FLUSH | LOLWUT
 EVAL return(redis.call('hlen',KEYS[1])) 1 h | EVAL_RO return(redis.call('llen',KEYS[1])+redis.call('hlen',KEYS[2])) 2 l h
 EVAL return(redis.call('hset','h','a',1)+redis.call('sadd','e','a')) 0 | WATCH h; MULTI; HSET h a v; SADD e a; EXEC
 """
@@ -74,10 +76,11 @@ class Connection:
     def __init__(self, server: Server) -> None:
         self.socket = socket.create_connection(("127.0.0.1", server.port))
         self.replies = self.socket.makefile("rb")
+        self.dump = b""
 
     def ask(self, commands: list[str]) -> list[bytes]:
         """Returns the lines of all replies, without those of lengths."""
-        words = [command.encode().split() for command in commands]
+        words = [[self.dump if word == b"DUMPED" else word for word in command.encode().split()] for command in commands]
         self.socket.sendall(b"".join(b"*%d\r\n" % len(each) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in each) for each in words))
         lines, left = [], len(commands)
         while left > 0:
@@ -85,7 +88,7 @@ class Connection:
             if line.startswith(b"*"):
                 left += max(int(line[1:]), 0)
             elif line.startswith(b"$") and line != b"$-1\r\n":
-                lines.append(b"$" + self.replies.read(int(line[1:]) + 2).rstrip())
+                lines.append(b"$" + self.replies.read(int(line[1:]) + 2)[:-2])
             else:
                 lines.append(line.rstrip())
         return lines
@@ -125,6 +128,7 @@ def fill(connection: Connection, size: int) -> None:
         connection.ask([write(n) for n in range(first, min(first + 500, size)) for write in writes])
     connection.ask(["XGROUP CREATE t g 0", *["XREADGROUP GROUP g c COUNT 1000 STREAMS t >"] * (size // 1000)])
     connection.ask(["XGROUP CREATECONSUMER t g idle", "SET s2 abc", "PFADD p2 a", "RPUSH l2 a b", "SADD e2 e1 e2", "ZADD z2 1 e1 2 e2"])
+    connection.dump = connection.ask(["DUMP s2"])[0][1:]
 
 
 def cost_ns(server: Server, connection: Connection, commands: list[str]) -> float | None:

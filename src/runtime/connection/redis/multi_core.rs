@@ -269,7 +269,9 @@ impl<'a> Plan<'a> {
             });
         }
         let mut size_of = |name: &[u8], database: u8| locks.get(index_of(name, database)).bytes_of_name(name, database);
-        let bytes: usize = self.request.calls().map(|(call, words)| bytes_read(self.registry, call, words, &mut size_of)).sum();
+        let is_alone = matches!(self.request, Request::Call { .. });
+        let bytes: usize =
+            self.request.calls().map(|(call, words)| bytes_read(self.registry, call, words, is_alone, &mut size_of)).sum();
         match () {
             () if is_cold || bytes > READ_BYTES_MAX => Err(Obstacle::Lasting),
             () if is_locked => Err(Obstacle::Brief),
@@ -366,7 +368,13 @@ fn each_watched_key(request: Request<'_>, watch: Option<&Watch>, mut visit: impl
 }
 
 /// Estimates the bytes that a command on several keys reads, if it reads keys whole. `size_of` takes a name and a database id.
-fn bytes_read(registry: &Registry, call: Call, words: &[u8], size_of: &mut dyn FnMut(&[u8], u8) -> usize) -> usize {
+fn bytes_read(
+    registry: &Registry,
+    call: Call,
+    words: &[u8],
+    is_alone: bool,
+    size_of: &mut dyn FnMut(&[u8], u8) -> usize,
+) -> usize {
     let Some(name) = registry.spec(call.number).filter(|_| call.has_more_keys).map(|spec| spec.name) else { return 0 };
     let is = |stem: &str| name.strip_prefix(['s', 'z']).is_some_and(|rest| rest.starts_with(stem));
     if !(["union", "inter", "diff", "ort"].into_iter().any(is) || READING_WHOLE_KEYS.contains(&name)) {
@@ -374,6 +382,10 @@ fn bytes_read(registry: &Registry, call: Call, words: &[u8], size_of: &mut dyn F
     }
     let mut sizes = Vec::new();
     _ = batch::each_key(registry, call, words, |database, key| sizes.push(size_of(key, database)));
+    // A lone `COPY` without `REPLACE` reads nothing if its target exists.
+    if is_alone && name == "copy" && sizes.last() > Some(&0) && with_words(words, call.is_line, |words| words.len() == 3) {
+        return 0;
+    }
     let sources = sizes.get(usize::from(name.ends_with("store"))..).unwrap_or_default();
     // An intersection looks the elements of its shortest key up in the others, and a difference those of its first.
     let walked = if is("inter") { sources.iter().min() } else { sources.first().filter(|_| is("diff")) };
