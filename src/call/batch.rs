@@ -90,6 +90,12 @@ pub(crate) fn names<'a>(registry: &'a Registry, bytes: &'a [u8]) -> impl Iterato
 /// See [`super::KeyWords::each`].
 pub fn each_key(registry: &Registry, call: Call, words: &[u8], mut found: impl FnMut(u8, &[u8])) -> Result<(), Fault> {
     let Some(spec) = registry.spec(call.number) else { return Ok(()) };
+    if spec.has_first_key_only()
+        && let Some((key, _)) = split_first(words, call.is_line).and_then(|(_, rest)| split_first(rest, call.is_line))
+    {
+        found(call.database, key);
+        return Ok(());
+    }
     with_words(words, call.is_line, |words| {
         let word = |at: usize| words.get(at).copied().unwrap_or(b"");
         spec.each_key(words.len(), word, |at| found(call.database, word(at)))

@@ -157,7 +157,9 @@ impl Listeners {
     /// Puts back the list to which a command has added its events from `start` on. The expiries that the command
     /// found go before those events.
     pub fn return_events(&mut self, mut events: Vec<Event>, start: usize) {
-        events.splice(start..start, self.events.drain(..));
+        if !self.events.is_empty() {
+            events.splice(start..start, self.events.drain(..));
+        }
         self.events = events;
     }
 

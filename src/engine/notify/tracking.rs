@@ -146,7 +146,7 @@ impl Readers {
     /// Whether a key may have been read, or has a wanted prefix.
     #[inline(never)]
     pub fn tracks(&self, key: &Key<'_>) -> bool {
-        self.places.contains_key(&key.whole_hash()) || self.has_prefix_of(database_of(key.bytes).1)
+        (!self.places.is_empty() && self.places.contains_key(&key.whole_hash())) || self.has_prefix_of(database_of(key.bytes).1)
     }
 
     fn has_prefix_of(&self, name: &[u8]) -> bool {
@@ -156,7 +156,7 @@ impl Readers {
     /// Invalidates a key that was read, or that has a wanted prefix.
     pub fn invalidate(&mut self, key: &[u8], writer: i32) {
         let (database, name) = database_of(key);
-        let place = self.places.get(&Key::new(key).whole_hash()).copied();
+        let place = if self.places.is_empty() { None } else { self.places.get(&Key::new(key).whole_hash()).copied() };
         match place.filter(|place| *self.entries[*place as usize].key == *key) {
             Some(place) => self.invalidate_at(place, writer),
             None if self.has_prefix_of(name) => {

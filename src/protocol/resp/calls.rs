@@ -40,6 +40,9 @@ pub(super) struct Scanned {
 /// The step of a command that is in the registry, or in no table at all.
 pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, name: &[u8], front: Front<'a>) -> Step<'a> {
     let registry = session.options.registry;
+    if let Some(found) = registry.find_quick(name) {
+        return call(session, conversation, found, front);
+    }
     let mut lower = [0; NAME_BYTES_MAX];
     let number = lowered(name, &mut lower).and_then(|name| registry.find(name));
     match number.and_then(|number| Some((number, registry.spec(number)?))) {

@@ -81,10 +81,20 @@ pub(super) enum Header {
 }
 
 /// The number in the header that starts at `at` with one byte that says what it counts.
-#[inline]
+#[inline(always)]
 pub(super) fn header(input: &[u8], at: usize) -> Header {
-    let window = &input[at.min(input.len())..];
+    let (window, digit) = (&input[at.min(input.len())..], |byte: u8| i64::from(byte - b'0'));
     // Almost all are short: `$16\r\n`.
+    match *window {
+        [b'$' | b'*', a @ b'0'..=b'9', b'\r', _, ..] => Header::Number(digit(a), at + 4),
+        [b'$' | b'*', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, ..] => Header::Number(10 * digit(a) + digit(b), at + 5),
+        _ => any_header(input, at),
+    }
+}
+
+#[inline(never)]
+fn any_header(input: &[u8], at: usize) -> Header {
+    let window = &input[at.min(input.len())..];
     let short = &window[..window.len().min(HEADER_SHORT_BYTES)];
     let found = short.iter().position(|&byte| byte == b'\r');
     let found = if found.is_none() && window.len() > HEADER_SHORT_BYTES { memchr::memchr(b'\r', window) } else { found };

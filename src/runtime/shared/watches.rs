@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::hash::BuildHasherDefault;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -33,7 +34,8 @@ struct Part {
 /// The watch of one connection.
 #[derive(Default)]
 pub(crate) struct Watch {
-    pub keys: HashMap<KeyName, Seen, ahash::RandomState>,
+    /// Not `RandomState`: each new one writes a counter that all cores share.
+    pub keys: HashMap<KeyName, Seen, BuildHasherDefault<ahash::AHasher>>,
     bytes: usize,
     /// A `WATCH` was rejected, so the next `EXEC` fails: a pipelining client has sent it before it reads the error.
     pub is_refused: bool,

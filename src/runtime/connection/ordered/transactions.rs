@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use super::{Request, tasks};
 use crate::call::batch::{self, Batch};
-use crate::call::databases::hash_tag::{Home, Homes};
+use crate::call::databases::hash_tag::{Home, Homes, may_be_ordered};
 use crate::command::{Call, Command, Value, Verb};
 use crate::key::Key;
 use crate::ordered::Task;
@@ -82,6 +82,12 @@ pub(super) fn watch(request: &mut Request<'_, '_>, place: u8, names: &[&[u8]]) -
 
 /// `EXEC` of so many commands. `None` if no key is ordered, or the transaction has failed already.
 pub(super) fn execute(request: &mut Request<'_, '_>, count: u32, is_resp3: bool) -> Option<Outcome> {
+    let keys = &request.context.protocol.numbers.ordered;
+    let mut calls = request.client.transaction.iter().flat_map(|transaction| transaction.calls());
+    if watched(request).is_none() && !calls.any(|(call, _)| may_be_ordered(keys, call.database)) {
+        return None;
+    }
+    drop(calls);
     let (mut homes, is_refused) = (watched_homes(request), watched(request).is_some_and(|watched| watched.home.is_none()));
     let watched = request.client.ordered.as_mut().and_then(|memory| memory.watched.take());
     let transaction = request.client.transaction.take().unwrap_or_default();

@@ -12,6 +12,7 @@
 use arrayvec::ArrayVec;
 
 use crate::buffer::Buffer;
+use crate::call::databases::hash_tag::may_be_ordered;
 use crate::command::Command;
 use crate::engine::Prefetch;
 use crate::limits::BATCH_COMMANDS_MAX;
@@ -39,16 +40,18 @@ pub(in crate::runtime::connection) fn run(
     output_end: usize,
 ) -> Outcome {
     while let Some(framing) = quick::call_framing(&client.session) {
-        let mut batch = Batch::new();
+        let (mut batch, ordered) = (Batch::new(), &context.protocol.numbers.ordered);
+        let is_routed =
+            context.shard.cluster.is_none() && !(ordered.is_on() && may_be_ordered(ordered, client.session.database()));
         plan(&mut client.session, &input[*at..], context, &mut batch);
         for (index, (command, consumed, place)) in batch.iter().enumerate() {
             client.last_command = context.now;
             let outcome = if output.total_bytes() >= output_end || client.replies.are_enough() {
                 Outcome::Blocked
-            } else if context.shard.cluster.is_some() || context.protocol.numbers.ordered.is_on() {
-                dispatch::execute(client, requester, command, &framing, context, output)
-            } else {
+            } else if is_routed {
                 dispatch::execute_at(*place, client, requester, command, &framing, context, output)
+            } else {
+                dispatch::execute(client, requester, command, &framing, context, output)
             };
             if let Outcome::Blocked = outcome {
                 flash::read_ahead(client, batch[index + 1..].iter().map(|(command, ..)| command), context);

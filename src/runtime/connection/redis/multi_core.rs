@@ -143,7 +143,9 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
     let Context { mesh, shard, commands, now, protocol, channels, .. } = context;
     let (origin, routes, services) = (Origin { core: shard.id.0, writer, now: *now }, &shard.routes, &mesh.shared.services);
     let (cores, may_execute) = (plan.footprint.cores, !shard.observer.is_on());
-    let index_of = |name: &[u8], database: u8| cores.rank(routes.core_of_key(Key::named(name, database)));
+    let has_one_core = cores.count() == 1;
+    let index_of =
+        |name: &[u8], database: u8| if has_one_core { 0 } else { cores.rank(routes.core_of_key(Key::named(name, database))) };
     let work = |locks: &mut Locks<'_>| {
         let mut executor =
             Executor { counters: &mut shard.counters, commands, options: protocol, shared: &mesh.shared, channels, now: *now };

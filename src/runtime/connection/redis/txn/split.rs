@@ -29,27 +29,11 @@ use crate::runtime::sequencer::Role;
 
 /// One command of a transaction that is split.
 struct Part<'t> {
+    key: Key<'t>,
     key_hash: u64,
     role: Role,
-    set: Option<PlainSet<'t>>,
-}
-
-/// A `SET` that takes the fast path, in half of the instructions.
-struct PlainSet<'t> {
-    request: fast_path::Request<'t>,
-    key: Key<'t>,
-}
-
-/// The hashes of a command's key.
-struct Hashes {
-    routing_hash: u64,
-    key_hash: u64,
-}
-
-impl Hashes {
-    fn of(key: &Key<'_>) -> Self {
-        Self { routing_hash: key.hash, key_hash: key.whole_hash() }
-    }
+    /// A `SET` that takes the fast path, in half of the instructions.
+    set: Option<fast_path::Request<'t>>,
 }
 
 type Parts<'t> = ArrayVec<Part<'t>, COMMANDS_MAX>;
@@ -73,32 +57,18 @@ pub(in crate::runtime::connection) fn stage(
     redis::count(&Reply::Encoded(&length), framing, context);
     client.answer(framing, b"", &Reply::Encoded(&length), output);
     let number = client.next_ticket(requester).slot as u8;
-    for ((call, words), part) in transaction.calls().zip(&parts) {
-        if let Some(PlainSet { request, key }) = &part.set {
-            pipeline_order::stage_plain(client, requester, context.shard.route(key.hash), request, key, context);
+    for ((call, words), Part { key, role, set, .. }) in transaction.calls().zip(&parts) {
+        let place = context.shard.route(key.hash);
+        if let Some(request) = set {
+            pipeline_order::stage_plain(client, requester, place, request, key, context);
         } else {
-            stage_call(client, requester, (call, words), framing, context);
+            let is_heavy = context.protocol.registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
+            let command = Command { key: *key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
+            pipeline_order::stage(client, requester, place, (&command, framing), context);
         }
-        pipeline_order::set_last_role(client, part.role, number, call.database);
+        pipeline_order::set_last_role(client, *role, number, call.database);
     }
     true
-}
-
-/// Stages a command that has one key.
-fn stage_call(
-    client: &mut ClientState,
-    requester: &Requester<'_>,
-    (call, words): (Call, &[u8]),
-    framing: &Framing<'_>,
-    context: &mut Context,
-) {
-    let registry = context.protocol.registry;
-    _ = batch::each_key(registry, call, words, |database, name| {
-        let Some(key) = Key::named(name, database) else { return };
-        let is_heavy = registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
-        let command = Command { key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
-        pipeline_order::stage(client, requester, context.shard.route(key.hash), (&command, framing), context);
-    });
 }
 
 /// Whether no core would delay a command.
@@ -114,37 +84,38 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
     for (call, words) in transaction.calls() {
         bytes = Some(bytes + words.len()).filter(|bytes| *bytes <= limits::OUTPUT_TURN_BYTES_MAX)?;
         let set = plain_set(call, words, context);
-        let Hashes { routing_hash, key_hash } =
-            set.as_ref().map(|set| Hashes::of(&set.key)).or_else(|| only_key(call, words, context))?;
+        let key = set.as_ref().map(|set| Key::from_client_inline(set.name)).or_else(|| only_key(call, words, context))?;
+        let key_hash = key.whole_hash();
         if call.writes {
             let is_known = admitted_database.replace(call.database) == Some(call.database);
             let has_room = is_known || context.shard.engine.has_room_for_parts(call.database);
-            (has_room && context.mesh.sequencer.takes_writes(context.shard.routes.core_of(routing_hash))).then_some(())?;
+            (has_room && context.mesh.sequencer.takes_writes(context.shard.routes.core_of(key.hash))).then_some(())?;
         }
         // A blocked client would see the commands one by one.
         (!context.mesh.shared.services.keys_of_waiters.may_contain(key_hash)).then_some(())?;
         let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
-        parts.try_push(Part { key_hash, role, set }).ok()?;
+        parts.try_push(Part { key, key_hash, role, set }).ok()?;
     }
     Some(())
 }
 
 #[inline]
-fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<PlainSet<'t>> {
+fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<fast_path::Request<'t>> {
     let is_plain = call.database == 0 && !call.is_line && !context.mesh.shared.databases.pinned.has_prefixes();
-    let request = is_plain.then(|| resp::queued_set(words, context.protocol.item_bytes_max))??;
-    Some(PlainSet { request, key: Key::from_client_inline(request.name) })
+    is_plain.then(|| resp::queued_set(words, context.protocol.item_bytes_max))?
 }
 
-/// Returns the hashes of a command's key, if the command may be a part of a split transaction.
-fn only_key(call: Call, words: &[u8], context: &Context) -> Option<Hashes> {
-    let (registry, mut keys_count, mut hash) = (context.protocol.registry, 0, None);
+/// Returns a command's key, if the command may be a part of a split transaction.
+fn only_key<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<Key<'t>> {
+    let (registry, mut keys_count, mut key) = (context.protocol.registry, 0, None);
     let spec = registry.spec(call.number)?;
     let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
     let found = batch::each_key(registry, call, words, |database, name| {
-        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| Hashes::of(&key)));
+        // The same bytes, for as long as the transaction.
+        let name = words.subslice_range(name).map_or(&[][..], |range| &words[range]);
+        (keys_count, key) = (keys_count + 1, Key::named(name, database));
     });
-    hash.filter(|_| is_short && !reach::may_reach(spec) && found.is_ok() && keys_count == 1)
+    key.filter(|_| is_short && !reach::may_reach(spec) && found.is_ok() && keys_count == 1)
 }
 
 /// Reads that count as writes because of their `STORE` option. The parts of a split transaction share no bound on their replies.
