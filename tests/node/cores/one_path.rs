@@ -104,7 +104,7 @@ fn only_the_misses_of_keys_with_an_upstream_go_to_their_core() {
     for key in (0..KEYS_COUNT).map(|key| format!("{key:02}")) {
         ["u:r", "u:m", "u:{t}"].iter().for_each(|stem| source.put(&format!("{stem}{key}"), &key));
         assert_eq!(client.ask(&format!("GET u:r{key}; MGET s u:{{t}}{key}")), format!("{key}; nil {key}"));
-        memcached.ask(format!("get u:m{key}\r\n"), &format!("VALUE u:m{key} 0 2\r\n{key}\r\nEND\r\n"));
+        memcached.ask(format!("get u:m{key}\r\n"), format!("VALUE u:m{key} 0 2\r\n{key}\r\nEND\r\n"));
     }
     // The base64 of `u:0` to `u:9`.
     for (key, letter) in "wxyz012345".chars().enumerate() {
