@@ -109,8 +109,8 @@ impl Caller<'_, '_> {
     }
 
     fn call_row(&mut self, number: u16, spec: &Spec, words: &[&[u8]]) -> Result<Done, Fault> {
-        let must_go_on = self.is_admitted || self.watch.has_written();
-        let step = Step { number, spec, words, selected: self.so_far.selected, must_go_on };
+        let (has_written, is_admitted) = (self.watch.has_written(), self.is_admitted);
+        let step = Step { number, spec, words, selected: self.so_far.selected, has_written, is_admitted };
         self.permit(&step)?;
         let done = self.run(&step);
         self.so_far.calls.count(number, done.is_err() || self.reply.starts_with(b"-"));

@@ -88,11 +88,23 @@ pub struct Step<'a> {
     pub words: &'a [&'a [u8]],
     /// The number of the database, if the script has called `SELECT`.
     pub selected: Option<u8>,
-    /// The script has written already or has the flag `allow-oom`, so a full memory should not stop it halfway.
-    pub must_go_on: bool,
+    /// An earlier command of the script has written.
+    pub has_written: bool,
+    /// The memory was checked before the script, transaction or command began.
+    pub is_admitted: bool,
 }
 
 impl<'a> Step<'a> {
+    /// A command outside a script, whose request has been admitted.
+    pub(crate) fn admitted(number: u16, spec: &'a Spec, words: &'a [&'a [u8]]) -> Self {
+        Self { number, spec, words, selected: None, has_written: false, is_admitted: true }
+    }
+
+    /// Whether a full memory should not stop the script halfway.
+    pub(crate) fn must_go_on(&self) -> bool {
+        self.has_written || self.is_admitted
+    }
+
     /// Visits the keys that it names. Where those cannot be told, the command says so when it runs.
     pub(crate) fn each_key(&self, mut visit: impl FnMut(&'a [u8])) {
         _ = self.spec.each_key(self.words.len(), |at| self.words[at], |at| visit(self.words[at]));

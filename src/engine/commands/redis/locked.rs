@@ -129,7 +129,7 @@ impl<'a> LockedRun<'a> {
         self.database = call.database;
         if let Some(spec) = runner.registry.spec(call.number).filter(|spec| !is_script(spec)) {
             return with_words(words, call.is_line, |split| {
-                let step = Step { number: call.number, spec, words: split, selected: None, must_go_on: true };
+                let step = Step::admitted(call.number, spec, split);
                 self.run_step(&step, &mut |keys| runner.run(call, words, keys, reply))
             });
         }
@@ -214,7 +214,7 @@ impl Host for LockedRun<'_> {
     }
 
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
-        if self.may_restart && !step.must_go_on && self.needs_cold_value(step) {
+        if self.may_restart && !step.has_written && self.needs_cold_value(step) {
             return Err(Fault::Busy);
         }
         self.steps_count += 1;

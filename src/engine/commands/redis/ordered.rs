@@ -65,7 +65,7 @@ impl Engine {
         hash_tag::check_step(&self.numbers.ordered, home, database, step).map_err(Fault::Line)?;
         let may_grow = match self.room() {
             Room::Enough => true,
-            Room::Scarce => step.must_go_on || counts_down(step),
+            Room::Scarce => step.must_go_on() || counts_down(step),
             Room::Gone => false,
         };
         if may_grow || step.spec.flags & flag::DENYOOM == 0 { Ok(()) } else { Err(Fault::Full) }

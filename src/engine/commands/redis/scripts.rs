@@ -104,7 +104,7 @@ impl Host for Here<'_> {
         let is_refused = self.engine.may_refuse && self.engine.keeps_no_more(call, now);
         let mut done = if is_refused { Err(Fault::Full) } else { run(self.engine) };
         // A script cannot be retried after a tick.
-        let may_exceed = done == Err(Fault::Busy) || (done == Err(Fault::Full) && (step.must_go_on || !grows));
+        let may_exceed = done == Err(Fault::Busy) || (done == Err(Fault::Full) && (step.must_go_on() || !grows));
         if may_exceed && self.engine.may_overdraw(database) {
             done = self.engine.overdraw(run);
         }

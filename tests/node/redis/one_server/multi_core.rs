@@ -88,6 +88,7 @@ fn only_a_cold_value_before_its_first_write_sends_a_script_to_the_thread() {
     until(|| run("redis.call('del', 'none' .. 0) return redis.call('get', 'k' .. ARGV[1])", &|_| "cold".into()) == 8);
     let reads_first = "redis.call('get', 'k' .. ARGV[1]) return redis.call('incr', 'runs' .. 0)";
     assert_eq!(run(reads_first, &|key| (key + 1).to_string()), 0);
+    assert_eq!(run("#!lua flags=no-writes\nreturn redis.call('get', 'k' .. ARGV[1])", &|_| "cold".into()), 0);
 }
 
 #[test]

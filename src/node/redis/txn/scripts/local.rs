@@ -236,7 +236,7 @@ impl Source for Loans<'_> {
         };
         let Some(bounds) = &mut images.bounds else { return Ok(()) };
         bounds.spare_bytes = bounds.spare_bytes.min(COPIES_BYTES_MAX.max(bounds.collection_bytes_max));
-        if bounds.is_tight && grows && !step.must_go_on {
+        if bounds.is_tight && grows && !step.must_go_on() {
             let core = self.transactions.core_of(&KeyName { database, name: name.into() });
             ask_for_room(self.transactions, core, database, bytes)?;
         }

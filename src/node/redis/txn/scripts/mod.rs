@@ -130,7 +130,7 @@ impl<S: Source> Stage<S> {
                 continue;
             };
             let done = with_words(bytes, call.is_line, |words| {
-                let step = Step { number: call.number, spec, words, selected: None, must_go_on: true };
+                let step = Step::admitted(call.number, spec, words);
                 let protocol = if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
                 if self.forward(&step, &mut Answer::new(&mut answer, protocol))? {
                     return Ok(Done::Answered);
