@@ -478,7 +478,8 @@ fn must_queue(client: &mut ClientState, turn: &Turn<'_>, command: &Command<'_>) 
     client.input.waits_for_ring
 }
 
-/// Hands a pair of an `MSET` over. `None` for any other command, and with upstreams, which may undo the write that outranks a pair.
+/// Hands a pair of an `MSET` over. `None` for any other command, and for a key with an upstream, which may undo the write that
+/// outranks the pair.
 #[inline(never)]
 fn submit_pair(
     client: &mut ClientState,
@@ -489,7 +490,7 @@ fn submit_pair(
 ) -> Option<Outcome> {
     let is_pair = matches!(command.verb, Verb::Store(_)) && (head.has_more() || head.ends_mset());
     let mut turn = context.turn()?;
-    if !is_pair || turn.engine.has_upstreams() {
+    if !is_pair || turn.engine.key_has_upstream(&command.key) {
         if std::mem::take(&mut client.replies.is_midway) {
             mset_sender::end(&mut turn, requester.id);
         }

@@ -5,6 +5,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use support::mock_upstream::MockUpstream;
 use support::redis::Redis;
 use support::ring::Ring;
 use support::wait::until;
@@ -46,6 +47,17 @@ fn of_msets_at_once_one_wins_as_a_whole() {
         // The last size needs more reply slots than a pipeline gets.
         [(2, 150), (16, 150), (600, 5)].into_iter().for_each(|(count, rounds_count)| race(&ring, count, rounds_count));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_upstream_of_other_keys_leaves_msets_whole() {
+    let source = MockUpstream::start();
+    let ring = Ring::start(3, &["--cores", "2", "--upstream", &source.option("u:")]);
+    (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
+    race(&ring, 16, 150);
+    let mut client = Redis::connect(&ring.id(0));
+    assert_eq!(client.ask("MSET a 1 u:a 2 b 3 c 4 u:b 5; MGET a u:a b c u:b"), "OK; 1 2 3 4 5");
 }
 
 /// Another client's MSET may overwrite one of these, but no value of this connection may come back.
