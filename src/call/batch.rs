@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 use super::bound::{self, Bound};
 use super::databases::swapped;
-use super::words::{split_first, with_words};
+use super::words::{first_argument, split_first, with_words};
 use super::{Answer, Done, Event, Fault, Keys, Protocol, Random, Registry, Spec, Work};
 use crate::command::Call;
 use crate::resp::errors;
@@ -88,10 +88,15 @@ pub(crate) fn names<'a>(registry: &'a Registry, bytes: &'a [u8]) -> impl Iterato
 ///
 /// # Errors
 /// See [`super::KeyWords::each`].
-pub fn each_key(registry: &Registry, call: Call, words: &[u8], mut found: impl FnMut(u8, &[u8])) -> Result<(), Fault> {
+pub fn each_key<'a>(
+    registry: &Registry,
+    call: Call,
+    words: &'a [u8],
+    mut found: impl FnMut(u8, &'a [u8]),
+) -> Result<(), Fault> {
     let Some(spec) = registry.spec(call.number) else { return Ok(()) };
     if spec.has_first_key_only()
-        && let Some((key, _)) = split_first(words, call.is_line).and_then(|(_, rest)| split_first(rest, call.is_line))
+        && let Some(key) = first_argument(words, call.is_line)
     {
         found(call.database, key);
         return Ok(());

@@ -71,6 +71,13 @@ pub fn split_first(bytes: &[u8], is_line: bool) -> Option<(&[u8], &[u8])> {
     Some((rest.get(..length)?, rest.get(length + 2..)?))
 }
 
+/// The word after a command's name.
+#[inline]
+pub(crate) fn first_argument(bytes: &[u8], is_line: bool) -> Option<&[u8]> {
+    let (_, arguments) = split_first(bytes, is_line)?;
+    split_first(arguments, is_line).map(|(word, _)| word)
+}
+
 /// The framed word that begins at `at`, and where the next one does. `None` where it has more than 9999 bytes, is wrong, or not all there.
 #[inline(always)]
 pub fn short_word(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
@@ -92,7 +99,7 @@ pub fn short_word(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
 
 /// Calls `with` with all words. Few of them need no allocation.
 #[inline(always)]
-pub fn with_words<T>(bytes: &[u8], is_line: bool, with: impl FnOnce(&[&[u8]]) -> T) -> T {
+pub fn with_words<'a, T>(bytes: &'a [u8], is_line: bool, with: impl FnOnce(&[&'a [u8]]) -> T) -> T {
     let (mut few, mut at) = (Few::new(), 0);
     while !is_line
         && let Some((word, next)) = short_word(bytes, at)

@@ -60,7 +60,7 @@ impl Engine {
 
     /// Whether the value of a key lies only on flash.
     pub(crate) fn is_name_cold(&self, name: &[u8], database: u8) -> bool {
-        self.has_stubs() && self.find_named_stub(name, database).is_some()
+        self.find_named_stub(name, database).is_some()
     }
 
     pub(super) fn find_named_stub(&self, name: &[u8], database: u8) -> Option<ColdItem> {

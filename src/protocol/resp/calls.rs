@@ -21,7 +21,7 @@ use crate::call::databases::hash_tag::{self, Homes};
 use crate::call::databases::records;
 use crate::call::movable::Movable;
 use crate::call::scripts::is_script;
-use crate::call::words::{split_first, with_words};
+use crate::call::words::{first_argument, with_words};
 use crate::call::{Spec, flag, parse_integer};
 use crate::command::{Call, Command, Control, Error, Question, Reply, Value, Verb};
 use crate::key::{Key, NAME_REFUSED};
@@ -255,8 +255,7 @@ fn question<'a>(
 /// itself.
 fn keys<'a>(spec: &Spec, value: &'a [u8], is_line: bool, count: usize) -> (&'a [u8], bool) {
     if spec.has_first_key_only() {
-        let behind_name = split_first(value, is_line).map_or(&b""[..], |(_, rest)| rest);
-        return (split_first(behind_name, is_line).map_or(b"", |(key, _)| key), false);
+        return (first_argument(value, is_line).unwrap_or_default(), false);
     }
     with_words(value, is_line, |words| {
         let (mut first, mut found, mut too_long) = (None, 0, None);
@@ -266,12 +265,8 @@ fn keys<'a>(spec: &Spec, value: &'a [u8], is_line: bool, count: usize) -> (&'a [
             too_long = too_long.or(Some(at).filter(|&at| word(at).len() > RESP_KEY_BYTES_MAX));
             found += 1;
         });
-        let Some(key) = too_long.or(first).filter(|_| told.is_ok()).and_then(|at| words.get(at)) else {
-            return (NO_KEY, false);
-        };
-        // The same bytes, for as long as the request.
-        let place = key.as_ptr() as usize - value.as_ptr() as usize;
-        (&value[place..place + key.len()], found > 1)
+        let key = too_long.or(first).filter(|_| told.is_ok()).and_then(|at| words.get(at));
+        key.map_or((NO_KEY, false), |&key| (key, found > 1))
     })
 }
 

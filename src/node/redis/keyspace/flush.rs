@@ -69,7 +69,10 @@ impl Keyspace {
 
     /// Deletes keys, wherever they are. False if that was not possible for all of them.
     fn delete(&self, database: u8, mut names: Vec<Vec<u8>>) -> bool {
-        if names.is_empty() || !self.is_alone() {
+        if names.is_empty() {
+            return true;
+        }
+        if !self.is_alone() {
             return names.chunks(FORWARDED_AT_ONCE).all(|names| self.delete_in_ring(database, names));
         }
         let Some(routes) = self.cores.ask_one(0, |core| core.context.shard.routes.clone()) else { return false };

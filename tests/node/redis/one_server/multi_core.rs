@@ -29,6 +29,7 @@ fn transactions_scripts_and_pops_need_no_transaction_thread() {
     // Clients that concern other keys change nothing.
     waiter.send("BLPOP elsewhere 0");
     listener.ask("CONFIG SET notify-keyspace-events Ex; SUBSCRIBE news");
+    client.ask("SETRANGE long 300000 x");
     let mut memcached = node.server.connect();
     let [closed, open] =
         ["return redis.call('incr', KEYS[1]) - redis.call('incr', KEYS[2])", "return redis.call('exists', 'x' .. 1)"]
@@ -40,6 +41,7 @@ fn transactions_scripts_and_pops_need_no_transaction_thread() {
         (format!("EVALSHA {open} 0"), "0"),
         ("RPUSH eN 1 2; LMOVE eN fN LEFT LEFT; BLPOP none fN 1".into(), "2; 1; fN 1"),
         ("SADD gN 1; SUNIONSTORE hN gN none".into(), "1; 1"),
+        ("SET iN 1; COPY long iN".into(), "OK; 0"),
     ];
     for (line, answer) in loads {
         let before = node.server.sleeps_count("pbcache-togethe");

@@ -111,8 +111,6 @@ fn only_key<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<Key<'t
     let spec = registry.spec(call.number)?;
     let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
     let found = batch::each_key(registry, call, words, |database, name| {
-        // The same bytes, for as long as the transaction.
-        let name = words.subslice_range(name).map_or(&[][..], |range| &words[range]);
         (keys_count, key) = (keys_count + 1, Key::named(name, database));
     });
     key.filter(|_| is_short && !reach::may_reach(spec) && found.is_ok() && keys_count == 1)
