@@ -118,6 +118,8 @@ type Hook<T> = Box<dyn FnOnce(&mut Core) -> T + Send>;
 const PREEMPT_TIMER: Duration = Duration::from_secs(3600);
 /// Memory that glommio registers for direct I/O, which data cores do without glommio.
 const IO_MEMORY_BYTES: usize = 64 << 10;
+/// Entries of glommio's three io_urings, which carry only its own timers and wake-ups.
+const EXECUTOR_URING_DEPTH: usize = 16;
 
 /// Starts one core on a thread of its own. `ready` is called on that thread when it listens, or with the reason why not.
 ///
@@ -145,32 +147,45 @@ pub(crate) fn start_core_with(
         // A core that cannot be pinned only loses some speed. glommio's own pinning fails without /sys.
         _ = start.cpu.map(|id| core_affinity::set_for_current(core_affinity::CoreId { id }));
         if start.backend.is_on_epoll() {
-            return futures_lite::future::block_on(run_core(Core::new(deps()), start, ready));
+            return futures_lite::future::block_on(run_core(deps, start, ready));
         }
         let executor = LocalExecutorBuilder::new(Placement::Unbound)
             .name(&format!("pbcache-{index}"))
             .io_memory(IO_MEMORY_BYTES)
+            .ring_depth(EXECUTOR_URING_DEPTH)
             .preempt_timer(PREEMPT_TIMER)
             .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
             .make();
         match executor {
-            Ok(executor) => executor.run(async move { run_core(Core::new(deps()), start, ready).await }),
+            Ok(executor) => executor.run(run_core(deps, start, ready)),
             Err(error) => report(Err(IoError::other(error.to_string())), ready),
         }
     })
 }
 
 /// The life of a core. Its I/O outlives the last hook, because other threads know the descriptors that wake it.
-async fn run_core(mut core: Core, start: CoreStart, ready: impl FnOnce(IoResult<()>)) -> Result<(), String> {
+async fn run_core(deps: impl FnOnce() -> CoreDeps, start: CoreStart, ready: impl FnOnce(IoResult<()>)) -> Result<(), String> {
     let CoreStart { backend, idle_timeout_s, hooks, siblings, .. } = start;
-    let listeners = (hooks.before)(&mut core);
-    let mut pump = report(listeners.and_then(|listeners| Pump::on(backend, core, listeners, idle_timeout_s)), ready)?;
+    let mut pump = report(build_pump(deps, hooks.before, backend, idle_timeout_s), ready)?;
     if let Some(Siblings { sleepers, listeners }) = siblings {
         pump.join_sleepers(sleepers);
         pump.share_listeners(listeners);
     }
     let core = pump.serve().await.map_err(|error| error.to_string())?;
     core.close_log().and((hooks.after)(core))
+}
+
+/// Builds a core's event loop on the heap. Inside the future, each move on the way to the executor would leave a copy on the stack.
+#[inline(never)]
+fn build_pump(
+    deps: impl FnOnce() -> CoreDeps,
+    before: Hook<IoResult<Vec<Listener>>>,
+    backend: Backend,
+    idle_timeout_s: u32,
+) -> IoResult<Box<Pump>> {
+    let mut core = Core::new(deps());
+    let listeners = before(&mut core)?;
+    Pump::on(backend, core, listeners, idle_timeout_s).map(Box::new)
 }
 
 /// Tells `ready` whether the core has started.
