@@ -33,7 +33,8 @@ several_keys() {
 growth() { "$here/parts/growth.py" pbcache redis-server; }
 jobs() {
     "$here/parts/jobs.py" pbcache redis-server --rounds 3 && "$here/parts/jobs.py" pbcache redis-server --rounds 5 --cores 4 --only BullMQ &&
-        "$here/parts/jobs.py" pbcache valkey-server --rounds 5 --cores 4 --log --only "BullMQ, eight workers"
+        "$here/parts/jobs.py" pbcache valkey-server --rounds 5 --cores 4 --log --only "BullMQ, eight workers" &&
+        "$here/parts/queue_ring.py" pbcache valkey-server
 }
 other_clients() { "$here/parts/other_clients.py" --rounds 3 && "$here/parts/other_clients.py" --rounds 3 --cores 8; }
 collections() { "$here/collection_memory.py" --pbcache pbcache --elements 1000000 && "$here/parts/footprint.py" --pbcache pbcache; }

@@ -18,10 +18,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from other_clients import CPUS, Layout, program_path, serve
+from other_clients import CPUS, Layout, Server, pinned, program_path, serve
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = ROOT / "tests/clients/speed"
+HEAD = "| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|"
 
 
 class Framework(NamedTuple):
@@ -46,17 +47,27 @@ def frameworks(packages: Path) -> list[Framework]:
     ]
 
 
+def installed(packages: Path) -> Path:
+    if not (packages / "installed.json").exists():
+        sys.exit(f"{packages} lacks the frameworks: run `tests/run clients` once, or give --packages")
+    return packages.resolve()
+
+
 def measure(framework: Framework, server_command: list[str], packages: Path) -> Figures:
-    jobs = framework.jobs
     with TemporaryDirectory() as folder, serve(Layout.of(1), server_command[0], *(word.format(folder) for word in server_command)) as server:
-        settings = {"PORT": str(server.port), "JOBS": str(jobs), "NODE_PATH": str(packages / "npm/node_modules")}
-        line = ["taskset", "--cpu-list", str(CPUS[-1]), *framework.command]
-        before_ns = server.cpu_ns()
-        done = subprocess.run(line, env=os.environ | settings, capture_output=True, text=True, timeout=120, check=False)
-        cpu_ns = server.cpu_ns() - before_ns
+        return run_jobs(framework, [server], CPUS[-1:], packages)
+
+
+def run_jobs(framework: Framework, servers: list[Server], cpus: list[int], packages: Path) -> Figures:
+    """Runs the framework on these CPUs, at the first server. The CPU time is that of all servers."""
+    jobs, line = framework.jobs, [*pinned(cpus), *framework.command]
+    settings = {"PORT": str(servers[0].port), "JOBS": str(jobs), "NODE_PATH": str(packages / "npm/node_modules")}
+    before_ns = sum(server.cpu_ns() for server in servers)
+    done = subprocess.run(line, env=os.environ | settings, capture_output=True, text=True, timeout=120, check=False)
+    cpu_ns = sum(server.cpu_ns() for server in servers) - before_ns
     words = done.stdout.split()
     if words[-1:] != [str(jobs * (jobs + 1) // 2)]:
-        sys.exit(f"{framework.name} did not do each job once with {server.name}: {done.stdout[-500:]}{done.stderr[-500:]}")
+        sys.exit(f"{framework.name} did not do each job once with {servers[0].name}: {done.stdout[-500:]}{done.stderr[-500:]}")
     return Figures((jobs - 1) / float(words[-2]), cpu_ns / jobs / 1000)
 
 
@@ -78,12 +89,10 @@ def main() -> None:
     parser.add_argument("--only", metavar="FRAMEWORK", help="default: all")
     parser.add_argument("--packages", type=Path, default=ROOT / "target/clients", metavar="FOLDER", help="default: target/clients")
     options = parser.parse_args()
-    packages = options.packages.resolve()
+    packages = installed(options.packages)
     chosen = [framework for framework in frameworks(packages) if options.only in (None, framework.name)]
     if not chosen:
         parser.error(f"--only takes one of {', '.join(framework.name for framework in frameworks(packages))}")
-    if not (packages / "installed.json").exists():
-        sys.exit(f"{packages} lacks the frameworks: run `tests/run clients` once, or give --packages")
     servers = [
         [options.pbcache, *f"--ip 127.0.0.1 --cores {options.cores} --memory_size 256 --admin_port 0 --disable_tuning_hint".split()],
         [options.redis, "--bind", "127.0.0.1", "--save", ""],
@@ -92,7 +101,7 @@ def main() -> None:
         servers[0] += ["--data_dir", "{}", "--durability", "everysec"]
         servers[1] += ["--dir", "{}", "--appendonly", "yes"]
 
-    print("| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|")
+    print(HEAD)
     for framework in chosen:
         figures: tuple[list[Figures], list[Figures]] = [], []
         for number in range(options.rounds):
