@@ -173,7 +173,7 @@ impl Keyspace {
         {
             return self.outstanding.answers.push(client, &answer);
         }
-        self.outstanding.push(group, client, body, wishes.is_hasty, host.at);
+        self.outstanding.push(replica, client, body, wishes.is_hasty, host.at);
     }
 
     /// Takes what needs more than one request. Notices follow, beside the answers.
@@ -240,6 +240,7 @@ impl Keyspace {
                 return;
             }
             Message::Again => return outstanding.handle_again(number),
+            Message::NeedsTexts => return outstanding.handle_needs_texts(number),
             _ if self.is_halted => return,
             Message::Raft(lineage, message) => group.handle_raft(node, lineage, message, host),
             Message::Request(request) => group.handle_request(node, &request, host),
@@ -288,7 +289,7 @@ impl Keyspace {
     pub fn flush(&mut self) {
         self.touched |= self.loading;
         loop {
-            self.outstanding.send(&mut self.host);
+            self.outstanding.send(&self.groups, &mut self.host);
             self.take_own_input();
             for (group, voter, has_arrived) in std::mem::take(&mut self.host.bulk.ended) {
                 self.groups[usize::from(group)].handle_snapshot_end(voter, has_arrived);
@@ -343,6 +344,7 @@ impl Keyspace {
             is_full: host.memory.is_full(),
             is_stopping: host.is_stopping || self.is_disk_stalled || self.loading != 0,
             is_halted: self.is_halted,
+            asks_for_texts: true,
         }
     }
 

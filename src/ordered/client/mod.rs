@@ -23,10 +23,11 @@ use self::blocking::Waiters;
 pub(crate) use self::scan::Walk;
 pub(crate) use self::tasks::{Confirmation, Notice, Task};
 use self::tasks::{Outbox, Purpose, Tasks};
+use super::consensus::group::Group;
 use super::consensus::host::Host;
 use super::consensus::wire::{Message, Request};
 use super::places::groups_in;
-use super::state_machine::request::{self, Outcome};
+use super::state_machine::request::{self, Outcome, scripts};
 use crate::routing::{ShardId, Ticket};
 use crate::time::Monotonic;
 
@@ -116,6 +117,8 @@ struct Queue {
     repeat_at: Monotonic,
     /// The time at which the group's leader, or the link to it, last changed.
     changed_at: Monotonic,
+    /// The requests up to this number are sent with the texts of their scripts.
+    last_with_texts: u64,
 }
 
 struct Asked {
@@ -123,8 +126,19 @@ struct Asked {
     purpose: Purpose,
     body: Box<[u8]>,
     is_hasty: bool,
+    /// The body names a script by a SHA whose text this node has.
+    can_add_texts: bool,
     deadline: Monotonic,
     was_sent: bool,
+    /// The length of the body as it was last sent.
+    sent_bytes: usize,
+}
+
+impl Asked {
+    fn new(client: Client, purpose: Purpose, body: Box<[u8]>, at: Monotonic) -> Self {
+        let deadline = at + TIMEOUT_MS;
+        Self { client, purpose, body, is_hasty: false, can_add_texts: false, deadline, was_sent: false, sent_bytes: 0 }
+    }
 }
 
 impl Outstanding {
@@ -134,9 +148,9 @@ impl Outstanding {
         Self { queues, unsent: 0, bytes: 0, answers, failed_count: 0, tasks, waiters }
     }
 
-    pub fn push(&mut self, group: u8, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
-        let (purpose, deadline) = (Purpose::Client, at + TIMEOUT_MS);
-        self.enqueue(group, Asked { client, purpose, body: body.into(), is_hasty, deadline, was_sent: false });
+    pub fn push(&mut self, group: &Group, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
+        let can_add_texts = scripts::can_add_texts(body, &group.machine.engine);
+        self.enqueue(group.number, Asked { is_hasty, can_add_texts, ..Asked::new(client, Purpose::Client, body.into(), at) });
     }
 
     fn enqueue(&mut self, group: u8, asked: Asked) {
@@ -202,13 +216,20 @@ impl Outstanding {
         self.queues[usize::from(group)].repeat_at = Monotonic::LONG_AGO;
     }
 
+    /// The leader lacks a script. The later requests probably need it too, or others that it lacks.
+    pub fn handle_needs_texts(&mut self, group: u8) {
+        let queue = &mut self.queues[usize::from(group)];
+        queue.last_with_texts = queue.done_count + queue.asked.len() as u64;
+        self.repeat(group);
+    }
+
     fn pop(&mut self, group: u8) -> Option<Asked> {
         let queue = &mut self.queues[usize::from(group)];
         let asked = queue.asked.pop_front()?;
         queue.done_count += 1;
         if queue.sent_count > 0 {
             queue.sent_count -= 1;
-            queue.sent_bytes -= asked.body.len();
+            queue.sent_bytes -= asked.sent_bytes;
         }
         self.bytes -= asked.body.len();
         self.unsent |= u64::from(queue.sent_count < queue.asked.len()) << group;
@@ -234,32 +255,16 @@ impl Outstanding {
         self.unsent |= 1 << group;
     }
 
-    pub fn send(&mut self, host: &mut Host) {
+    pub fn send(&mut self, groups: &[Group], host: &mut Host) {
         self.waiters.start_tries(&mut self.answers.outbox);
         for (client, group, purpose, body) in std::mem::take(&mut self.answers.outbox.requests) {
-            self.enqueue(
-                group,
-                Asked { client, purpose, body, is_hasty: false, deadline: host.at + TIMEOUT_MS, was_sent: false },
-            );
+            self.enqueue(group, Asked::new(client, purpose, body, host.at));
         }
         for group in groups_in(std::mem::take(&mut self.unsent)) {
             self.give_up_overdue(group, host);
-            let changed_at = &mut self.queues[usize::from(group)].changed_at;
-            *changed_at = host.at.min(*changed_at);
-            let (queue, Some(leader)) = (&mut self.queues[usize::from(group)], host.peers.leader(group)) else { continue };
-            let (origin, floor) = (host.options.origin, queue.done_count + 1);
-            if queue.sent_count == 0 {
-                queue.repeat_at = host.at + REPEAT_MS;
-            }
-            while queue.sent_bytes < WINDOW_BYTES
-                && let Some(Asked { client, body, is_hasty, was_sent, .. }) = queue.asked.get_mut(queue.sent_count)
-            {
-                let number = floor + queue.sent_count as u64;
-                let request = Request { origin, number, floor, client: client.tag(), is_hasty: *is_hasty, body };
-                *was_sent |= host.peers.send(leader, group, &Message::Request(request));
-                (queue.sent_count, queue.sent_bytes, queue.told_floor) =
-                    (queue.sent_count + 1, queue.sent_bytes + body.len(), floor);
-            }
+            let queue = &mut self.queues[usize::from(group)];
+            queue.changed_at = host.at.min(queue.changed_at);
+            queue.send(&groups[usize::from(group)], host);
         }
     }
 
@@ -291,6 +296,31 @@ impl Outstanding {
             self.failed_count += u64::from(!matches!(asked.purpose, Purpose::Look(_)));
             let outcome = request::give_up(&asked.body, asked.was_sent, &mut host.scratch);
             self.conclude(group, asked, &outcome);
+        }
+    }
+}
+
+impl Queue {
+    /// Sends the requests that fit into the window, if the group has a leader.
+    fn send(&mut self, group: &Group, host: &mut Host) {
+        let Some(leader) = host.peers.leader(group.number) else { return };
+        let (origin, floor) = (host.options.origin, self.done_count + 1);
+        let asks_for_texts = host.peers.beacon(leader, host.at).is_some_and(|beacon| beacon.asks_for_texts);
+        if self.sent_count == 0 {
+            self.repeat_at = host.at + REPEAT_MS;
+        }
+        while self.sent_bytes < WINDOW_BYTES
+            && let Some(asked) = self.asked.get_mut(self.sent_count)
+        {
+            let number = floor + self.sent_count as u64;
+            let needs_texts = asked.can_add_texts && (number <= self.last_with_texts || !asks_for_texts);
+            let with_texts = needs_texts.then(|| scripts::with_texts(&asked.body, &group.machine.engine)).flatten();
+            let (body, can_add_texts) = (with_texts.as_deref().unwrap_or(&asked.body), asked.can_add_texts && !needs_texts);
+            let request =
+                Request { origin, number, floor, client: asked.client.tag(), is_hasty: asked.is_hasty, body, can_add_texts };
+            asked.was_sent |= host.peers.send(leader, group.number, &Message::Request(request));
+            asked.sent_bytes = body.len();
+            (self.sent_count, self.sent_bytes, self.told_floor) = (self.sent_count + 1, self.sent_bytes + body.len(), floor);
         }
     }
 }

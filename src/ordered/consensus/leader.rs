@@ -86,6 +86,9 @@ impl Leading {
         } else if has_gap || (is_new && (must_wait || (number > session.floor && session.bytes > SESSION_BYTES_MAX))) {
             host.peers.send(node, group, &Message::Again);
             return;
+        } else if is_new && request.can_add_texts && request::scripts::lacks_text(request.body, &machine.engine) {
+            host.peers.send(node, group, &Message::NeedsTexts);
+            return;
         }
         session.next = session.next.max(number + 1);
         if is_new {

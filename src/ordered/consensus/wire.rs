@@ -29,6 +29,8 @@ pub(in crate::ordered) enum Message<'a> {
     },
     /// The leader has skipped requests, and the origin must send them again.
     Again,
+    /// As `Again`, because the leader does not know a script of a request with `can_add_texts`.
+    NeedsTexts,
     /// The origin has the replies to all requests below `floor`.
     Done {
         origin: u64,
@@ -75,6 +77,8 @@ pub(in crate::ordered) struct Beacon {
     pub is_stopping: bool,
     /// The node's disk has failed, so it hosts no group.
     pub is_halted: bool,
+    /// As a leader, the node sends `NeedsTexts`. An earlier release would answer `NOSCRIPT`.
+    pub asks_for_texts: bool,
 }
 
 /// One term of one leader.
@@ -98,6 +102,8 @@ pub(in crate::ordered) struct Request<'a> {
     /// The reply need not wait for a quorum.
     pub is_hasty: bool,
     pub body: &'a [u8],
+    /// The body names scripts by their SHAs, and the origin has their texts.
+    pub can_add_texts: bool,
 }
 
 impl<'a> Message<'a> {
@@ -108,9 +114,10 @@ impl<'a> Message<'a> {
                 output.put_u64s(numbers);
             };
             match *self {
-                Self::Beacon(Beacon { voter, places, held, founded, served, settled, is_full, is_stopping, is_halted }) => {
+                Self::Beacon(beacon @ Beacon { voter, places, held, founded, served, settled, .. }) => {
                     begin(BEACON, &[voter, places, held, founded, served, settled]);
-                    output.extend_from_slice(&[is_full, is_stopping, is_halted].map(u8::from));
+                    output.extend_from_slice(&[beacon.is_full, beacon.is_stopping, beacon.is_halted].map(u8::from));
+                    output.extend(beacon.asks_for_texts.then_some(1));
                 }
                 Self::Raft(lineage, ref message) => {
                     begin(RAFT, &[lineage.0]);
@@ -119,17 +126,19 @@ impl<'a> Message<'a> {
                         output.extend_from_slice(&message.get_snapshot().data);
                     }
                 }
-                Self::Request(Request { origin, number, floor, client, is_hasty, body }) => {
+                Self::Request(Request { origin, number, floor, client, is_hasty, body, can_add_texts }) => {
                     begin(REQUEST, &[origin, number, floor]);
                     output.extend_from_slice(&client.to_le_bytes());
                     output.push(is_hasty.into());
                     output.put_sized(body);
+                    output.extend(can_add_texts.then_some(1));
                 }
                 Self::Answer { reign, origin, number, answer } => {
                     begin(ANSWER, &[reign.lineage.0, reign.term, origin, number]);
                     output.put_sized(answer);
                 }
                 Self::Again => begin(AGAIN, &[]),
+                Self::NeedsTexts => begin(NEEDS_TEXTS, &[]),
                 Self::Done { origin, floor } => begin(DONE, &[origin, floor]),
                 Self::Stray { voter } => begin(STRAY, &[voter]),
                 Self::Evicted { lineage, term, index } => begin(EVICTED, &[lineage.0, term, index]),
@@ -167,6 +176,7 @@ impl<'a> Message<'a> {
                 is_full: reader.u8()? != 0,
                 is_stopping: reader.u8()? != 0,
                 is_halted: reader.u8()? != 0,
+                asks_for_texts: reader.0.starts_with(&[1]),
             }),
             RAFT => Self::Raft(Lineage(reader.u64()?), read_raft(reader, owner)?),
             REQUEST => Self::Request(Request {
@@ -176,6 +186,7 @@ impl<'a> Message<'a> {
                 client: reader.u32()?,
                 is_hasty: reader.u8()? != 0,
                 body: sized(reader)?,
+                can_add_texts: reader.0.starts_with(&[1]),
             }),
             ANSWER => Self::Answer {
                 reign: Reign { lineage: Lineage(reader.u64()?), term: reader.u64()? },
@@ -184,6 +195,7 @@ impl<'a> Message<'a> {
                 answer: sized(reader)?,
             },
             AGAIN => Self::Again,
+            NEEDS_TEXTS => Self::NeedsTexts,
             DONE => Self::Done { origin: reader.u64()?, floor: position(reader)? },
             STRAY => Self::Stray { voter: reader.u64()? },
             EVICTED => Self::Evicted { lineage: Lineage(reader.u64()?), term: position(reader)?, index: position(reader)? },
@@ -275,6 +287,7 @@ const EVICTED: u8 = 8;
 const EMPTIED: u8 = 9;
 const PIECE: u8 = 10;
 const PIECE_TAKEN: u8 = 11;
+const NEEDS_TEXTS: u8 = 12;
 
 /// The index of each kind is its number on the wire.
 const RAFT_KINDS: [MessageType; 10] = [
@@ -307,9 +320,15 @@ mod tests {
         fields.split(' ').flat_map(field).collect()
     }
 
-    /// Checks that the message encodes to these bytes, and decodes from them even with trailing bytes, but not from a shorter
-    /// prefix.
+    /// Works like `check_bytes`, for a message without an optional field: no shorter prefix decodes.
     fn check(message: &Message<'_>, fields: &str) {
+        check_bytes(message, fields);
+        let bytes = bytes_of(fields);
+        assert!((0..bytes.len()).all(|length| Message::read(&bytes[..length]).is_err()), "{fields}");
+    }
+
+    /// Checks that the message encodes to these bytes, and decodes from them even with trailing bytes.
+    fn check_bytes(message: &Message<'_>, fields: &str) {
         let (bytes, mut framed) = (bytes_of(fields), Vec::new());
         framed.put_sized(&bytes);
         let longer = [&bytes[..], b"later"].concat();
@@ -319,7 +338,6 @@ mod tests {
             message.write(group, &mut written);
             assert_eq!(written, framed, "{fields}");
         }
-        assert!((0..bytes.len()).all(|length| Message::read(&bytes[..length]).is_err()), "{fields}");
     }
 
     #[test]
@@ -327,7 +345,8 @@ mod tests {
         let beacon = Beacon { voter: 1, places: 2, held: 3, founded: 4, served: 5, settled: 6, ..Beacon::default() };
         check(&Message::Beacon(Beacon { is_full: true, ..beacon }), "1 63 q1 q2 q3 q4 q5 q6 1 0 0");
         check(&Message::Beacon(Beacon { is_halted: true, ..beacon }), "1 63 q1 q2 q3 q4 q5 q6 0 0 1");
-        let request = Request { origin: 1, number: 2, floor: 3, client: 4, is_hasty: true, body: b"body" };
+        let request =
+            Request { origin: 1, number: 2, floor: 3, client: 4, is_hasty: true, body: b"body", can_add_texts: false };
         check(&Message::Request(request), "3 63 q1 q2 q3 d4 1 d4 body");
         let reign = Reign { lineage: Lineage(1), term: 2 };
         check(&Message::Answer { reign, origin: 3, number: 4, answer: b"OK" }, "4 63 q1 q2 q3 q4 d2 OK");
@@ -339,6 +358,16 @@ mod tests {
         check(&Message::Piece { is_last: true, bytes: b"piece" }, "10 63 q1 d5 piece");
         check(&Message::PieceTaken, "11 63");
         assert!(Message::read(&bytes_of("200 63 later")).unwrap().is_none());
+    }
+
+    #[test]
+    fn messages_about_scripts_have_the_bytes_of_format_2() {
+        let beacon = Message::Beacon(Beacon { asks_for_texts: true, ..Beacon::default() });
+        check_bytes(&beacon, "1 63 q0 q0 q0 q0 q0 q0 0 0 0 1");
+        let request =
+            Request { origin: 1, number: 2, floor: 3, client: 4, is_hasty: false, body: b"body", can_add_texts: true };
+        check_bytes(&Message::Request(request), "3 63 q1 q2 q3 d4 0 d4 body 1");
+        check(&Message::NeedsTexts, "12 63");
     }
 
     #[test]

@@ -22,6 +22,14 @@ fn stale(node: &str) -> Redis {
 
 #[test]
 #[ignore = "slow"]
+fn a_leader_gets_the_texts_of_the_scripts_that_it_lacks() {
+    let ring = listed(3, &[]);
+    (0..3).for_each(|node| ordered::a_pipeline_keeps_its_order_where_a_leader_lacks_a_script(&ring.id(node)));
+    ordered::a_transaction_carries_each_script_once(&ring.id(0));
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_stories_of_a_lone_node_hold_in_a_ring() {
     let ring = listed(3, &["--database", "3=ordered"]);
     let (node, other) = (&ring.id(0), &ring.id(1));

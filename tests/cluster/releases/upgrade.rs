@@ -13,6 +13,8 @@ use std::thread;
 use pbcache::call::batch::NOT_SHARED;
 use support::node;
 use support::ring::{Client, value_of};
+use support::stories::ordered;
+use support::wait::until;
 
 use super::nodes::{Membership, Nodes};
 use super::options::{RAISED, TOO_LARGE, expect_long, set_long};
@@ -275,4 +277,17 @@ fn upgrade_runs_a_script_whole_or_not_at_all() {
     assert!(answer == ":1" || answer == format!("-{NOT_SHARED}"), "{answer}");
     assert_eq!(client.line(&format!("EXISTS {}\r\n", keys.join(" "))), if answer == ":1" { ":2" } else { ":0" });
     nodes.expect_all_frames_read();
+}
+
+/// An older leader does not ask for a script that it lacks, so it must get the text with each request.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_of_ordered_databases_runs_scripts_at_leaders_of_either_release() {
+    let options = &["--database", "2=ordered"][..];
+    let nodes = Nodes::start(Membership::List, &[(node::program(), options), (&previous(), options), (&previous(), options)]);
+    for address in (0..2).map(|node| nodes.id(node)) {
+        let mut client = ordered::connect(&address);
+        until(|| client.ask("DBSIZE").parse::<u32>().is_ok());
+        ordered::a_pipeline_keeps_its_order_where_a_leader_lacks_a_script(&address);
+    }
 }

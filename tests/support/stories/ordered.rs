@@ -99,6 +99,35 @@ pub fn a_script_runs_at_any_leader_and_publishes(node: &str, other: &str) {
     assert!(client.call(&["EVAL", "return redis.call('keys', '*')", "1", "s"]).starts_with("ERR in strict order"));
 }
 
+/// Makes a script known to one node only, without a key that would take it to a leader. Returns its SHA.
+fn teach(client: &mut Redis, script: &str) -> String {
+    client.call(&["EVAL", script, "0"]);
+    client.call(&["EVAL", "return redis.sha1hex(ARGV[1])", "0", script])
+}
+
+/// Each tag has a script of its own, so each leader but this node's has to ask for texts in the middle of a pipeline.
+pub fn a_pipeline_keeps_its_order_where_a_leader_lacks_a_script(node: &str) {
+    let mut client = connect(node);
+    for key in (0..12).map(|number| format!("turn{number}:{node}")) {
+        let sha = teach(&mut client, &format!("return KEYS[1] and redis.call('incr', KEYS[1]) -- {key}"));
+        let (plain, scripted) = (format!("INCR {key}"), format!("EVALSHA {sha} 1 {key}"));
+        let answers = client.ask(&[&*plain, &plain, &scripted, &plain, &scripted, &scripted, &plain].join("; "));
+        assert_eq!(answers, "1; 2; 3; 4; 5; 6; 7");
+    }
+}
+
+/// Symptom: a transaction with 1,000 of BullMQ's scripts was refused as too long. Cause: each carried its text. Cure: the first does.
+pub fn a_transaction_carries_each_script_once(node: &str) {
+    let (mut client, calls_count) = (connect(node), 200);
+    for key in (0..6).map(|number| format!("flow{number}")) {
+        let sha =
+            teach(&mut client, &format!("return KEYS[1] and redis.call('incr', KEYS[1]) -- {key} {}", "x".repeat(100_000)));
+        let answers = client.ask(&format!("MULTI; {}EXEC", format!("EVALSHA {sha} 1 {key}; ").repeat(calls_count)));
+        let counts: Vec<String> = (1..=calls_count).map(|count| count.to_string()).collect();
+        assert_eq!(answers.rsplit("; ").next().unwrap(), counts.join(" "));
+    }
+}
+
 pub fn a_script_that_takes_too_long_leaves_nothing(node: &str) {
     let (mut client, mut listener, mut worker) = (connect(node), Redis::connect(node), waiting(node, "BLPOP {long}jobs 0"));
     listener.ask("SUBSCRIBE said");

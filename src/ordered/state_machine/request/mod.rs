@@ -7,8 +7,8 @@
 //!   4 PIECE     see `scan`                           5 CONFIRM     for WAIT: answered when all earlier requests are committed
 //! ```
 //!
-//! Submodules, in reading order: `outcome` encodes the leader's reply, `blocking` tracks the keys that clients wait for, and
-//! `scan` executes one piece of a walk over keys.
+//! Submodules, in reading order: `outcome` encodes the leader's reply, `blocking` tracks the keys that clients wait for,
+//! `scan` executes one piece of a walk over keys, and `scripts` adds the texts that a leader lacks.
 //!
 //! Lives here: writing, executing and refusing a body. Not here: sending it to the leader (`client`), when its reply may be
 //! sent (`consensus::leader`).
@@ -16,6 +16,7 @@
 mod blocking;
 mod outcome;
 pub(crate) mod scan;
+pub(in crate::ordered) mod scripts;
 
 use std::borrow::Cow;
 
@@ -121,6 +122,8 @@ const ROLES: [Role; 5] = [Role::Plain, Role::FirstTry, Role::LaterTry, Role::Loo
 
 /// A decoded body that contains a command.
 struct Body<'a> {
+    /// The bytes before the command.
+    head: &'a [u8],
     home: Option<Home>,
     role: Role,
     watched: &'a [u8],
@@ -136,10 +139,11 @@ impl<'a> Body<'a> {
             home = Some(Home { place: *place, hash: reader.u64().ok()?, is_prefixed: *is_prefixed != 0 });
             (role, watched) = (*ROLES.get(usize::from(reader.u8().ok()?))?, sized(&mut reader).ok()?);
         }
+        let head = &body[..body.len() - reader.0.len()];
         let mut reader = Reader(reader.0.strip_prefix(&[EXECUTE])?);
         let execute = read_execute(sized(&mut reader).ok()?, Value::Bytes(reader.0)).ok()?;
         let framing = Framing { head: Head::from_bytes(&execute.framing)?, words: execute.words };
-        Some(Self { home, role, watched, command: execute.command, framing })
+        Some(Self { head, home, role, watched, command: execute.command, framing })
     }
 
     /// Passes the command to `with` in the form that this node's engines take: with this node's command numbers, and with a
@@ -362,7 +366,7 @@ pub(in crate::ordered) fn is_read(body: &[u8]) -> bool {
 pub(in crate::ordered) fn give_up(body: &[u8], was_sent: bool, scratch: &mut Buffer) -> Box<[u8]> {
     let error = if was_sent && !is_read(body) { Error::Interrupted } else { Error::Unreachable };
     let command = Command { key: Key::new(b"-"), verb: Verb::Inspect, value: Value::EMPTY };
-    let other = || Body { home: None, role: Role::Plain, watched: &[], command, framing: raw() };
+    let other = || Body { head: &[], home: None, role: Role::Plain, watched: &[], command, framing: raw() };
     Body::read(body).unwrap_or_else(other).encode(outcome::GIVEN_UP, &Reply::Error(error), scratch)
 }
 

@@ -122,9 +122,8 @@ impl Request<'_, '_> {
         if call.may_wait {
             return Some(tasks::wait(self, home, call, words));
         }
-        let spelled = self.with_text(call, words);
-        let (call, words) = spelled.as_ref().map_or((call, words), |(call, words)| (*call, words));
-        Some(self.send(home, None, &Command { verb: Verb::Call(call), value: Value::Bytes(words), ..*command }))
+        self.note_script(call, words);
+        Some(self.send(home, None, &Command { verb: Verb::Call(call), ..*command }))
     }
 
     fn add_keys(&self, homes: &mut Homes<'_>, call: Call, words: &[u8]) {
@@ -158,13 +157,12 @@ impl Request<'_, '_> {
         })
     }
 
-    /// Rewrites `EVALSHA` as `EVAL`, because the current leader may not know the script. `None` for any other command. Also stores
-    /// the text of an `EVAL` on this node.
-    fn with_text(&self, call: Call, words: &[u8]) -> Option<(Call, Vec<u8>)> {
+    /// Stores the text of an `EVAL` on this node, which must be able to give it to any later leader.
+    fn note_script(&self, call: Call, words: &[u8]) {
         let (registry, scripts) = (self.context.protocol.registry, &self.context.mesh.shared.services.scripts);
-        registry.spec(call.number).filter(|spec| is_script(spec))?;
-        reach::of_call(registry, scripts, call, words);
-        scripts.with_text(registry, call, words)
+        if registry.spec(call.number).is_some_and(is_script) {
+            reach::of_call(registry, scripts, call, words);
+        }
     }
 
     /// Adds a command to this turn's batch.

@@ -128,18 +128,16 @@ pub(super) fn execute(request: &mut Request<'_, '_>, count: u32, is_resp3: bool)
     outcome
 }
 
-/// The commands in the database of their home, and with the texts of their scripts.
+/// The commands in the database of their home.
 fn for_leader(request: &Request<'_, '_>, home: Home, queued: &Batch) -> Result<Batch, &'static str> {
     let mut own = Batch { bytes: Vec::with_capacity(queued.bytes.len()) };
     for (call, words) in batch::calls(&queued.bytes) {
         request.check(call, words)?;
         let call = Call { database: home.place, is_tracked: false, ..call };
-        match request.with_text(call, words) {
-            Some((call, words)) => own.push(call, &words),
-            None => own.push(call, words),
-        }
+        request.note_script(call, words);
+        own.push(call, words);
         if own.bytes.len() > 2 * crate::limits::HELD_BYTES_MAX {
-            return Err("EXECABORT Transaction discarded because it is longer than 16 MB with the texts of its scripts.");
+            return Err("EXECABORT Transaction discarded because it is longer than 16 MB; send several shorter ones.");
         }
     }
     Ok(own)
