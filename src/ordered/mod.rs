@@ -13,7 +13,7 @@
 //!
 //! Lives here: this entry point. In reading order: `places`, `client`, `state_machine::request`, `consensus::{leader, thrifty}`,
 //! `state_machine`, `state_machine::sessions`, `consensus::{group, elections, log, membership, peers, host, wire}`,
-//! `consensus::{compaction, jobs, loading, prefetch, codec, snapshot_transfer, wal}`, `state_machine::memory`, `status`.
+//! `consensus::{compaction, jobs, loading, lending, prefetch, codec, snapshot_transfer, wal}`, `state_machine::memory`, `status`.
 //! Not here: the thread, its sockets and its files (`runtime`).
 //! Raft is that of TiKV (raft-rs); Ongaro's dissertation describes it.
 
@@ -33,6 +33,7 @@ pub use self::consensus::elections::TICK_MS;
 use self::consensus::group::{Group, Lineage, Replica};
 use self::consensus::host::Host;
 pub use self::consensus::host::Options;
+use self::consensus::jobs::JobResult;
 #[doc(hidden)]
 pub use self::consensus::jobs::{Finished, Job};
 pub use self::consensus::wal::{NeededSaves, Restored, Save};
@@ -133,11 +134,19 @@ impl Keyspace {
 
     /// Takes the result of a job.
     #[doc(hidden)]
-    pub fn handle_finished(&mut self, Finished { group, snapshot }: Finished) {
-        if let Some(group) = group {
-            self.host.jobs.is_replaying = false;
-            self.groups[usize::from(group)].handle_replayed(snapshot);
-            self.touched |= 1 << group;
+    pub fn handle_finished(&mut self, Finished(result): Finished) {
+        match result {
+            JobResult::Replayed { group, snapshot } => {
+                self.host.jobs.is_replaying = false;
+                self.groups[usize::from(group)].handle_replayed(snapshot);
+                self.touched |= 1 << group;
+            }
+            JobResult::Executed { group, id, request } => {
+                self.host.jobs.requests_count -= 1;
+                self.groups[usize::from(group)].handle_executed(id, request, &mut self.host);
+                self.touched |= 1 << group;
+            }
+            JobResult::Freed => {}
         }
     }
 
@@ -282,6 +291,7 @@ impl Keyspace {
             host.peers.founded |= u64::from(group.machine.is_open || group.floor > 0) << group.number;
         }
         let (now, is_mistaken) = ((host.now, host.at), host.has(Mistake::FollowerExpires));
+        host.memory.has_loans = groups.iter().any(|group| group.loan().is_some());
         host.memory.tidy(|| groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
     }
 
@@ -299,12 +309,12 @@ impl Keyspace {
                 self.groups[usize::from(group)].flush(&mut self.host);
                 self.saving |= u64::from(self.groups[usize::from(group)].waits_for_disk()) << group;
                 self.loading &= !(1 << group);
-                self.loading |= u64::from(self.groups[usize::from(group)].is_loading()) << group;
+                self.loading |= u64::from(self.groups[usize::from(group)].is_reading_log()) << group;
                 self.review_beacon_of(group);
             }
             if self.host.at >= self.beacon.1 {
                 self.beacon = (self.beacon_now(), self.host.at + BEACON_MS);
-                self.host.peers.send_to_all(&Message::Beacon(self.beacon.0));
+                self.host.peers.send_to_all(0, &Message::Beacon(self.beacon.0));
             }
             if !self.take_own_input() && !self.outstanding.has_unsent() {
                 self.host.budget_bytes = self.host.step_bytes.saturating_add(std::mem::take(&mut self.host.owed_bytes));

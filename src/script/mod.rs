@@ -68,6 +68,7 @@ fn run(
     let host = &RefCell::new(keys.host().ok_or(NO_HOST)?);
     let mut watch = Watch::new(&interpreter.scripts.runs, Some(host));
     watch.patience_ms = host.borrow().patience_ms();
+    watch.restarts_after_timeout = watch.patience_ms.is_some() && host.borrow().restarts_after_timeout();
     let function = watch.during(|| interpreter.function(registry, request.source))?;
     // Only from here on: a script whose compilation is stopped counts as broken.
     watch.may_restart = host.borrow().may_restart();
@@ -129,9 +130,9 @@ fn fail(watch: &Watch<'_>, sha: &Sha, failure: Failure, answer: &mut Answer<'_>)
         watch.runs.note_ended(ending, sha, has_written);
         let why = match ending {
             Ending::Killed => "Script killed by user with SCRIPT KILL...",
-            Ending::OutOfTime if watch.patience_ms.is_some() => {
-                "Script ran longer than the 100 ms that ordered keys allow, and has changed nothing. Divide its work."
-            }
+            Ending::OutOfTime if let Some(limit_ms) = watch.patience_ms => &format!(
+                "Script ran longer than the {limit_ms} ms that ordered keys allow, and has changed nothing. Divide its work."
+            ),
             Ending::OutOfTime => "Script ran longer than --script_seconds allows.",
             Ending::OutOfMemory => "Script needs more memory than --script_memory allows.",
         };

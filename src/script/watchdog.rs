@@ -28,6 +28,8 @@ pub(super) struct Watch<'r> {
     started_ms: Cell<Option<u64>>,
     /// The host's timeout: see `Host::patience_ms`.
     pub patience_ms: Option<u64>,
+    /// See `Host::restarts_after_timeout`.
+    pub restarts_after_timeout: bool,
     /// See `Host::may_restart`.
     pub may_restart: bool,
     /// The end of the last `Host::pause`.
@@ -80,6 +82,7 @@ impl<'r> Watch<'r> {
             host,
             started_ms,
             patience_ms,
+            restarts_after_timeout: false,
             may_restart,
             resumed_ms,
             spent,
@@ -154,7 +157,7 @@ impl<'r> Watch<'r> {
             }
             self.spent.set((Some(now_ms), spent_ms));
             if self.spent_ms() > patience_ms {
-                self.end(Stop::Ended(Ending::OutOfTime));
+                self.end(if self.restarts_after_timeout { Stop::ByHost } else { Stop::Ended(Ending::OutOfTime) });
             }
         }
     }

@@ -66,6 +66,11 @@ pub trait Host {
         None
     }
 
+    /// Whether a script that exceeds that time runs again with more. It then ends with [`Fault::Busy`], and is not counted.
+    fn restarts_after_timeout(&self) -> bool {
+        false
+    }
+
     /// The script is over, after so much of that time.
     fn note_end(&mut self, _spent_ms: u64, _is_broken_off: bool) {}
 

@@ -20,7 +20,7 @@ use super::codec::{bytes_of_change, change_in, is_normal, snapshot_of};
 use super::compaction::Compaction;
 use super::elections;
 use super::host::Host;
-use super::leader::Leading;
+use super::leader::{Leading, Postponed};
 use super::loading::Loading;
 use super::log::Store;
 use super::wal::Base;
@@ -198,17 +198,20 @@ impl Group {
 
     /// Passes a request to the leader. If this node does not serve the group, it drops the request; a beacon tells the origin.
     pub fn handle_request(&mut self, node: Node, request: &Request<'_>, host: &mut Host) {
-        if self.serves() && (self.is_loading() || self.is_overgrown(host)) {
+        // During a loan, `Again` would make the origin send its long request at each tick.
+        if !self.serves() || self.loan().is_some() {
+            return;
+        } else if self.is_loading() || self.is_overgrown(host) {
             host.peers.send(node, self.number, &Message::Again);
-        } else if self.serves()
-            && let Some(leading) = &mut self.leading
-        {
+        } else if let Some(leading) = &mut self.leading {
             leading.voters_count = self.members.voters.len();
-            leading.handle_request((node, self.number), request, &mut self.machine, host);
+            if let Some(Postponed { execution, bounds }) =
+                leading.handle_request((node, self.number), request, &mut self.machine, host)
+            {
+                self.lend(request, execution, bounds, host);
+            }
         }
-        if std::mem::take(&mut self.machine.notes.is_spoiled) {
-            self.roll_back(host);
-        }
+        self.roll_back_if_spoiled(host);
     }
 
     pub fn handle_raft(&mut self, node: Node, lineage: Lineage, message: eraftpb::Message, host: &mut Host) {
@@ -412,7 +415,7 @@ impl Group {
     /// Lets the engine free memory. Returns the engine's live bytes.
     pub fn tidy(&mut self, (now, at): (Timestamp, Monotonic), follows_own_clock: bool) -> usize {
         if self.is_loading() {
-            return self.machine.live_bytes();
+            return self.loan().map_or_else(|| self.machine.live_bytes(), |loan| loan.live_bytes);
         }
         let (serves, machine) = (self.serves(), &mut self.machine);
         if serves || follows_own_clock {

@@ -99,6 +99,11 @@ impl Host {
         bytes / LARGE_STEPS > self.step_bytes
     }
 
+    /// Whether the keyspace's owner runs its jobs.
+    pub fn has_jobs(&self) -> bool {
+        self.step_bytes != usize::MAX
+    }
+
     pub fn new_machine(&self, group: u8) -> Machine {
         let mut engine = Engine::with_secret(self.engine_options(group), self.memory.arena.clone(), self.secret(group));
         (self.options.furnish)(&mut engine);

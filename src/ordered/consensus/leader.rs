@@ -22,7 +22,8 @@ use super::thrifty::Thrift;
 use super::wire::{Message, Reign, Request};
 use crate::ordered::mistakes::Mistake;
 use crate::ordered::places::Node;
-use crate::ordered::state_machine::{Machine, request};
+use crate::ordered::state_machine::Machine;
+use crate::ordered::state_machine::request::{self, Bounds, Executed, Setting};
 
 #[derive(Default)]
 pub(in crate::ordered) struct Leading {
@@ -65,13 +66,34 @@ struct Round {
     entry_bytes: usize,
 }
 
+/// The state before a request was executed.
+#[derive(Clone, Copy)]
+pub(super) struct Execution {
+    pub setting: Setting,
+    /// The bytes of the engine's items, and of the next entry.
+    live_bytes: u64,
+    entry_bytes: usize,
+}
+
+/// A request that must run on another thread.
+pub(super) struct Postponed {
+    pub execution: Execution,
+    pub bounds: Bounds,
+}
+
 impl Leading {
     pub fn new(reign: Reign, first_index: u64) -> Self {
         Self { reign, first_index, ..Self::default() }
     }
 
     /// Executes a request, unless its session already has the reply.
-    pub fn handle_request(&mut self, (node, group): (Node, u8), request: &Request<'_>, machine: &mut Machine, host: &mut Host) {
+    pub(super) fn handle_request(
+        &mut self,
+        (node, group): (Node, u8),
+        request: &Request<'_>,
+        machine: &mut Machine,
+        host: &mut Host,
+    ) -> Option<Postponed> {
         let Request { origin, number, .. } = *request;
         let (live_bytes, entry_bytes) = (machine.engine.live_bytes(), machine.unproposed_bytes());
         let must_wait =
@@ -80,36 +102,66 @@ impl Leading {
         session.raise_floor(request.floor);
         session.heard_at = host.at;
         let has_gap = number > session.next.max(session.floor) && !host.has(Mistake::GapTaken);
-        let is_new = session.answer(number).is_none();
+        let (is_new, was_slow) = (session.answer(number).is_none(), session.slow_number == number);
         if number < session.floor {
-            return;
+            return None;
         } else if has_gap || (is_new && (must_wait || (number > session.floor && session.bytes > SESSION_BYTES_MAX))) {
             host.peers.send(node, group, &Message::Again);
-            return;
-        } else if is_new && request.can_add_texts && request::scripts::lacks_text(request.body, &machine.engine) {
+            return None;
+        } else if !is_new {
+            self.hold_reply(node, request, machine);
+            return None;
+        } else if request.can_add_texts && request::scripts::lacks_text(request.body, &machine.engine) {
             host.peers.send(node, group, &Message::NeedsTexts);
-            return;
+            return None;
         }
+        machine.advance(host.now, host.at);
+        host.memory.reserve(request.body.len());
+        let Self { reign, is_full, voters_count, .. } = *self;
+        let is_full = is_full || live_bytes > GROUP_BYTES_MAX;
+        let setting = Setting { group, reign, origin: (node, origin), is_full, voters_count, was_slow };
+        let execution = Execution { setting, live_bytes, entry_bytes };
+        match request::execute(machine, request.body, setting, host) {
+            Executed::Answered(answer) => self.end_execution(request, execution, answer, machine, host),
+            Executed::Elsewhere(bounds) if host.jobs.takes_request() => return Some(Postponed { execution, bounds }),
+            Executed::Elsewhere(_) => _ = host.peers.send(node, group, &Message::Again),
+            Executed::TooSlow => {
+                machine.note_changes();
+                machine.sessions.entry(origin).or_default().slow_number = number;
+                host.peers.send(node, group, &Message::Again);
+            }
+        }
+        None
+    }
+
+    /// Moves the effect of a request into the next entry, and keeps its reply.
+    pub(super) fn end_execution(
+        &mut self,
+        request: &Request<'_>,
+        Execution { setting, live_bytes, entry_bytes }: Execution,
+        answer: Box<[u8]>,
+        machine: &mut Machine,
+        host: &mut Host,
+    ) {
+        let (Request { origin, number, .. }, (node, _)) = (*request, setting.origin);
+        let has_changed = machine.note_changes();
+        if !machine.notes.is_spoiled {
+            host.memory.note_items(live_bytes, machine.engine.live_bytes());
+        }
+        host.memory.note_amplified(machine.unproposed_bytes().saturating_sub(entry_bytes + request.body.len()));
+        if has_changed && (request.is_hasty || host.has(Mistake::AnswerBeforeCommit)) {
+            host.peers.send(node, setting.group, &Message::Answer { reign: self.reign, origin, number, answer: &answer });
+        }
+        // A write that changed nothing here might change something when a duplicate of its request arrives.
+        let is_write = has_changed || !(request::is_read(request.body) || host.has(Mistake::RefusalUnlogged));
+        machine.keep(request, answer, is_write && !host.has(Mistake::NoReceipts));
+        self.hold_reply(node, request, machine);
+    }
+
+    /// Accepts a request whose reply is in its session. The reply leaves with the next round.
+    fn hold_reply(&mut self, node: Node, &Request { origin, number, .. }: &Request<'_>, machine: &mut Machine) {
+        let session = machine.sessions.entry(origin).or_default();
         session.next = session.next.max(number + 1);
-        if is_new {
-            machine.advance(host.now, host.at);
-            host.memory.reserve(request.body.len());
-            let Self { reign, is_full, voters_count, .. } = *self;
-            let is_full = is_full || live_bytes > GROUP_BYTES_MAX;
-            let setting = request::Setting { group, reign, origin: (node, origin), is_full, voters_count };
-            let answer = request::execute(machine, request.body, setting, host);
-            let has_changed = machine.note_changes();
-            if !machine.notes.is_spoiled {
-                host.memory.note_items(live_bytes, machine.engine.live_bytes());
-            }
-            host.memory.note_amplified((machine.unproposed_bytes() - entry_bytes).saturating_sub(request.body.len()));
-            if has_changed && (request.is_hasty || host.has(Mistake::AnswerBeforeCommit)) {
-                host.peers.send(node, group, &Message::Answer { reign: self.reign, origin, number, answer: &answer });
-            }
-            // A write that changed nothing here might change something when a duplicate of its request arrives.
-            let is_write = has_changed || !(request::is_read(request.body) || host.has(Mistake::RefusalUnlogged));
-            machine.keep(request, answer, is_write && !host.has(Mistake::NoReceipts));
-        }
         self.waiting.push_back((node, origin, number));
         self.fresh_count += 1;
     }

@@ -14,12 +14,19 @@ use super::codec::is_normal;
 use super::group::Group;
 use super::host::Host;
 use super::jobs::Garbage;
+use super::lending::Loan;
 use super::log::Store;
 use crate::ordered::state_machine::{Applying, Machine};
 use crate::peer::frame::FrameError;
 
-/// A load that is under way. The log keeps its snapshot until the load ends.
-pub(in crate::ordered) struct Loading {
+/// The reason why a state machine is incomplete. The log keeps its snapshot meanwhile.
+pub(in crate::ordered) enum Loading {
+    FromLog(Load),
+    Lent(Loan),
+}
+
+/// A load that is under way.
+pub(in crate::ordered) struct Load {
     cursor: Cursor,
     /// During a rollback, the state machine that is being built. The leader's own keeps the sessions and the next entry.
     replacement: Option<Box<Machine>>,
@@ -68,6 +75,11 @@ impl Group {
         self.loading.is_some()
     }
 
+    /// Whether each turn has a step of a load to take.
+    pub fn is_reading_log(&self) -> bool {
+        matches!(self.loading.as_deref(), Some(Loading::FromLog(_)))
+    }
+
     /// Builds the state machine up to and including `index`, in one step. O(group).
     pub(super) fn load_at_once(&mut self, index: u64, host: &Host) {
         self.restart_machine(host);
@@ -83,18 +95,24 @@ impl Group {
         self.continue_load(host);
     }
 
+    pub(super) fn roll_back_if_spoiled(&mut self, host: &mut Host) {
+        if std::mem::take(&mut self.machine.notes.is_spoiled) {
+            self.roll_back(host);
+        }
+    }
+
     /// Begins to roll back the writes of an aborted request, by replaying the log and then the entry that is not yet proposed.
     #[cold]
-    pub(super) fn roll_back(&mut self, host: &mut Host) {
+    fn roll_back(&mut self, host: &mut Host) {
         let (cursor, machine) = (Cursor::at(self.raft.store().snapshot_index()), host.new_machine(self.number));
-        self.loading = Some(Box::new(Loading { cursor, replacement: Some(Box::new(machine)) }));
+        self.loading = Some(Box::new(Loading::FromLog(Load { cursor, replacement: Some(Box::new(machine)) })));
         self.continue_load(host);
     }
 
     /// Takes this turn's step. All proposed entries must be in the log.
     pub(super) fn continue_load(&mut self, host: &mut Host) {
-        let Some(loading) = &self.loading else { return };
-        let last_index = if loading.replacement.is_some() { self.raft.store().last() } else { self.applied };
+        let Some(Loading::FromLog(load)) = self.loading.as_deref() else { return };
+        let last_index = if load.replacement.is_some() { self.raft.store().last() } else { self.applied };
         let mut budget_bytes = host.budget_bytes;
         let spoiled = self.advance_load(last_index, &mut budget_bytes, host);
         host.budget_bytes = budget_bytes;
@@ -105,25 +123,25 @@ impl Group {
 
     /// Returns the former state machine.
     fn restart_machine(&mut self, host: &Host) -> Machine {
-        self.loading = Some(Box::new(Loading { cursor: Cursor::at(self.raft.store().snapshot_index()), replacement: None }));
+        let cursor = Cursor::at(self.raft.store().snapshot_index());
+        self.loading = Some(Box::new(Loading::FromLog(Load { cursor, replacement: None })));
         self.is_damaged = false;
         std::mem::replace(&mut self.machine, host.new_machine(self.number))
     }
 
     /// Returns the engine that a finished rollback has replaced.
     fn advance_load(&mut self, last_index: u64, budget_bytes: &mut usize, host: &Host) -> Option<crate::engine::Engine> {
-        let (mut loading, store) = (self.loading.take()?, self.raft.store());
+        let (Loading::FromLog(Load { cursor, replacement }), store) = (self.loading.as_deref_mut()?, self.raft.store()) else {
+            return None;
+        };
         host.memory.reserve(store.bytes());
-        let Loading { cursor, replacement } = &mut *loading;
         let machine = replacement.as_deref_mut().unwrap_or(&mut self.machine);
         let result = match cursor.advance(machine, store, last_index, budget_bytes) {
-            Ok(false) => {
-                self.loading = Some(loading);
-                return None;
-            }
-            Ok(true) => loading.replacement.map(|logged| self.machine.take_engine_of(*logged, host.at)).transpose(),
+            Ok(false) => return None,
+            Ok(true) => replacement.take().map(|logged| self.machine.take_engine_of(*logged, host.at)).transpose(),
             Err(why) => Err(why),
         };
+        self.loading = None;
         result.inspect_err(|why| self.note_damage(why.0)).ok().flatten()
     }
 }

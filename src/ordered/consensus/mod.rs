@@ -10,6 +10,7 @@ pub(super) mod group;
 pub(super) mod host;
 pub(super) mod jobs;
 mod leader;
+mod lending;
 mod loading;
 mod log;
 pub(super) mod membership;

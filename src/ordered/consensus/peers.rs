@@ -114,8 +114,8 @@ impl Peers {
         self.linked.get_mut(&node).map(|peer| message.write(group, &mut peer.output)).is_some()
     }
 
-    pub fn send_to_all(&mut self, message: &Message<'_>) {
-        self.linked.values_mut().for_each(|peer| message.write(0, &mut peer.output));
+    pub fn send_to_all(&mut self, group: u8, message: &Message<'_>) {
+        self.linked.values_mut().for_each(|peer| message.write(group, &mut peer.output));
     }
 
     pub fn output(&mut self, node: Node) -> Option<&mut Vec<u8>> {

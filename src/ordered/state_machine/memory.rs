@@ -23,12 +23,14 @@ pub(in crate::ordered) struct Memory {
     ticked_bytes: usize,
     /// Bytes by which the entries since the last tick are longer than their requests.
     amplified_bytes: usize,
+    /// An engine executes a request on another thread, so the limit must not fall.
+    pub has_loans: bool,
 }
 
 impl Memory {
     pub fn new(room_bytes: usize) -> std::io::Result<Self> {
         let arena = Arena::new(2 * room_bytes + OPEN_BYTES, ceiling_bytes(room_bytes), GROUPS_COUNT.into())?;
-        Ok(Self { arena, room_bytes, live_bytes: 0, ticked_bytes: 0, amplified_bytes: 0 })
+        Ok(Self { arena, room_bytes, live_bytes: 0, ticked_bytes: 0, amplified_bytes: 0, has_loans: false })
     }
 
     pub fn is_full(&self) -> bool {
@@ -79,11 +81,12 @@ impl Memory {
 
     /// Runs the engines' maintenance under the lower limit. `tidy` returns their live bytes.
     pub fn tidy(&mut self, tidy: impl FnOnce() -> usize) {
+        let least_bytes = if self.has_loans { self.arena.limit_bytes() } else { 0 };
         let tight_bytes = self.room_bytes.max(self.live_bytes / 4 * 5) + OPEN_BYTES;
-        self.arena.set_limit(tight_bytes);
+        self.arena.set_limit(least_bytes.max(tight_bytes));
         (self.live_bytes, self.amplified_bytes) = (tidy(), 0);
         self.ticked_bytes = self.live_bytes;
-        self.arena.set_limit(tight_bytes + self.room_bytes);
+        self.arena.set_limit(least_bytes.max(tight_bytes + self.room_bytes));
     }
 }
 
@@ -101,7 +104,8 @@ fn ceiling_bytes(room_bytes: usize) -> usize {
     16 * (room_bytes + OPEN_BYTES)
 }
 
-/// A group that is rebuilt or rolled back has up to three engines for a moment. The other two are a margin for threads that start later.
+/// A group that is rebuilt or rolled back has up to three engines for a moment. The other two are for long requests, and a margin for
+/// threads that start later.
 const SPARE_ENGINES_COUNT: usize = 4;
 /// Three open segments for each engine.
 const OPEN_BYTES: usize = 3 * GROUPS_COUNT as usize * limits::SEGMENT_BYTES_MIN;

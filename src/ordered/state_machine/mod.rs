@@ -211,6 +211,14 @@ impl Machine {
         Ok(former)
     }
 
+    /// Gives the leader's engine away for a long request. `stand_in` is empty, and only lets entries be closed meanwhile.
+    pub fn lend_engine(&mut self, mut stand_in: Engine) -> Engine {
+        stand_in.observe(self.engine.clock());
+        // The stand-in knows nothing of the expiries that earlier replies reveal.
+        self.needs_time = true;
+        std::mem::replace(&mut self.engine, stand_in)
+    }
+
     /// Becomes a follower again. Everything that this state machine has executed must be committed.
     pub fn follow(&mut self) {
         self.engine.close_journal();

@@ -29,6 +29,8 @@ pub(in crate::ordered) struct Session {
     /// Only on the leader: the number after the last accepted request, and the time at which the last request arrived.
     pub next: u64,
     pub heard_at: Monotonic,
+    /// Only on the leader: the last request whose scripts were too slow for the ordered thread.
+    pub slow_number: u64,
 }
 
 pub(in crate::ordered) struct Receipt {

@@ -142,7 +142,7 @@ impl Thread {
         self.disk.map(|disk| disk.close(&self.shared.clock))
     }
 
-    /// Gives each job a thread of its own. Only large groups have jobs, and seldom.
+    /// Gives each job a thread of its own. Only large groups and long requests have jobs, and seldom.
     fn start_jobs(&mut self) {
         while let Some(job) = self.keyspace.poll_job() {
             let (failure, furnish, shared) = (job.failure(), self.furnish.clone(), self.shared.clone());

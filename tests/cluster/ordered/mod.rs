@@ -5,6 +5,7 @@
 mod commands;
 mod disks;
 mod links;
+mod long_requests;
 mod members;
 
 use std::collections::BTreeMap;

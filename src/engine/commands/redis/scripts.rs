@@ -14,7 +14,7 @@ use crate::call::images::Saved;
 use crate::call::scripts::{Host, Scripts, Step};
 use crate::call::{Answer, Done, Fault, Keys, flag, upstream};
 use crate::command::Call;
-use crate::engine::{Confinement, Engine, Room};
+use crate::engine::{Engine, Room};
 use crate::time::Timestamp;
 
 impl Engine {
@@ -62,7 +62,11 @@ impl Host for Here<'_> {
     }
 
     fn patience_ms(&self) -> Option<u64> {
-        self.engine.confinement.map(|confinement| Confinement::SCRIPTS_MS_MAX.saturating_sub(confinement.spent_ms))
+        self.engine.confinement.map(|confinement| confinement.scripts_ms_max.saturating_sub(confinement.spent_ms))
+    }
+
+    fn restarts_after_timeout(&self) -> bool {
+        self.engine.confinement.is_some_and(|confinement| confinement.is_trial)
     }
 
     fn note_end(&mut self, spent_ms: u64, is_broken_off: bool) {

@@ -8,12 +8,13 @@
 //! ```
 //!
 //! Submodules, in reading order: `outcome` encodes the leader's reply, `blocking` tracks the keys that clients wait for,
-//! `scan` executes one piece of a walk over keys, and `scripts` adds the texts that a leader lacks.
+//! `scan` executes one piece of a walk over keys, `scripts` adds the texts that a leader lacks, and `lending` runs long requests.
 //!
 //! Lives here: writing, executing and refusing a body. Not here: sending it to the leader (`client`), when its reply may be
 //! sent (`consensus::leader`).
 
 mod blocking;
+pub(in crate::ordered) mod lending;
 mod outcome;
 pub(crate) mod scan;
 pub(in crate::ordered) mod scripts;
@@ -21,6 +22,7 @@ pub(in crate::ordered) mod scripts;
 use std::borrow::Cow;
 
 use self::blocking::Awaited;
+use self::lending::Way;
 pub(in crate::ordered) use self::outcome::Outcome;
 use super::Machine;
 use crate::buffer::Buffer;
@@ -187,6 +189,34 @@ pub(in crate::ordered) struct Setting {
     /// A host of the group accepts no more data.
     pub is_full: bool,
     pub voters_count: usize,
+    /// An earlier attempt was [`Executed::TooSlow`].
+    pub was_slow: bool,
+}
+
+/// The result of an attempt to execute a request.
+pub(in crate::ordered) enum Executed {
+    /// Its [`Outcome`].
+    Answered(Box<[u8]>),
+    /// It has not begun, and must run on another thread.
+    Elsewhere(Bounds),
+    /// It was aborted, and may have more time on another thread.
+    TooSlow,
+}
+
+/// The context of a command's execution, apart from its engine.
+#[derive(Clone, Copy)]
+pub(in crate::ordered) struct Bounds {
+    confinement: Option<Confinement>,
+    now: Timestamp,
+}
+
+/// The result of a command on its engine.
+struct Ran {
+    answer: Box<[u8]>,
+    miss: Option<Miss>,
+    /// The bounds, as the command has left them.
+    confinement: Option<Confinement>,
+    has_written: bool,
 }
 
 /// The state that a leader keeps for requests outside the log. It is lost with the engine.
@@ -199,19 +229,30 @@ pub(in crate::ordered) struct Notes {
     pub is_spoiled: bool,
 }
 
-/// Executes a request at the state machine's time, and returns its [`Outcome`].
-pub(in crate::ordered) fn execute(machine: &mut Machine, body: &[u8], setting: Setting, host: &mut Host) -> Box<[u8]> {
-    let answer = match body {
-        [VERSIONS, place, names @ ..] => versions(machine, *place, names).ok().map(|data| outcome::data(&data)),
-        [PIECE, search @ ..] => scan::execute(machine, search, host).map(|data| outcome::data(&data)),
-        [CONFIRM, ..] => Some(outcome::data(&[(setting.voters_count / 2) as u8])),
+impl Notes {
+    pub fn spoil(&mut self) {
+        (self.is_spoiled, self.engine_id) = (true, 0);
+    }
+}
+
+/// Executes a request at the state machine's time.
+pub(in crate::ordered) fn execute(machine: &mut Machine, body: &[u8], setting: Setting, host: &mut Host) -> Executed {
+    let data = |data: &[u8]| Executed::Answered(outcome::data(data));
+    let executed = match body {
+        [VERSIONS, place, names @ ..] => versions(machine, *place, names).ok().map(|versions| data(&versions)),
+        [PIECE, search @ ..] => scan::execute(machine, search, host).map(|piece| data(&piece)),
+        [CONFIRM, ..] => Some(data(&[(setting.voters_count / 2) as u8])),
         _ => Body::read(body).map(|body| {
-            let answer = body.with_own(machine.engine.registry(), |command| lead(machine, (&body, command), setting, host));
-            answer.unwrap_or_else(|line| body.refuse(Error::Line(line), &mut host.scratch))
+            let executed = body.with_own(machine.engine.registry(), |command| lead(machine, &body, command, setting, host));
+            executed.unwrap_or_else(|line| Executed::Answered(body.refuse(Error::Line(line), &mut host.scratch)))
         }),
     };
     blocking::wake(machine, setting, host);
-    answer.unwrap_or_else(|| [&[outcome::ANSWERED, b'-'], batch::NOT_SHARED.as_bytes(), b"\r\n"].concat().into())
+    executed.unwrap_or_else(|| Executed::Answered(not_shared()))
+}
+
+fn not_shared() -> Box<[u8]> {
+    [&[outcome::ANSWERED, b'-'], batch::NOT_SHARED.as_bytes(), b"\r\n"].concat().into()
 }
 
 fn versions(machine: &mut Machine, place: u8, names: &[u8]) -> Result<Vec<u8>, FrameError> {
@@ -222,35 +263,65 @@ fn versions(machine: &mut Machine, place: u8, names: &[u8]) -> Result<Vec<u8>, F
     Ok(versions)
 }
 
-fn lead(machine: &mut Machine, (body, command): (&Body<'_>, &Command<'_>), setting: Setting, host: &mut Host) -> Box<[u8]> {
-    let (room, position, now) =
-        (host.memory.room(setting.is_full || host.is_disk_short), machine.engine.journal_position(), machine.now);
+fn lead(machine: &mut Machine, body: &Body<'_>, command: &Command<'_>, setting: Setting, host: &mut Host) -> Executed {
+    let room = host.memory.room(setting.is_full || host.is_disk_short);
     if has_changed(machine, body).unwrap_or(true) {
-        return body.encode(outcome::ANSWERED, &Reply::Wait(Wait { patience_ms: None, null_array: true }), &mut host.scratch);
+        let aborted = Reply::Wait(Wait { patience_ms: None, null_array: true });
+        return Executed::Answered(body.encode(outcome::ANSWERED, &aborted, &mut host.scratch));
     } else if room != Room::Enough && body.role != Role::PutBack && may_grow(machine.engine.registry(), command) {
         let error = if host.is_disk_short { Error::Line(DISK_FAILED) } else { Error::OutOfMemory };
-        return body.refuse(error, &mut host.scratch);
+        return Executed::Answered(body.refuse(error, &mut host.scratch));
     }
     machine.engine.peers.refuses_field_expiry = host.refuses_field_expiry;
-    let live_bytes_max = machine.engine.live_bytes() + host.memory.spare_bytes() as u64;
-    machine.engine.confine(body.home.map(|home| Confinement { home, room, live_bytes_max, spent_ms: 0, is_broken: false }));
-    let (answer, miss) = run(&mut machine.engine, (body, command), now, &mut host.scratch);
-    let (spent_ms, is_broken) = machine.engine.confine(None).map_or((0, false), |done| (done.spent_ms, done.is_broken));
-    host.scripts_until = host.scripts_until.max(host.at) + 2 * spent_ms;
-    let is_too_long = answer.len() > Confinement::ANSWER_BYTES_MAX;
-    if is_broken || is_too_long {
-        if machine.engine.journal_position() != position {
-            machine.engine.drain_journal(now, |_| {});
-            (machine.notes.is_spoiled, machine.notes.engine_id) = (true, 0);
-        }
+    let way = Way::of(body, command, machine.engine.registry(), setting, host);
+    let confinement = body.home.map(|home| Confinement {
+        scripts_ms_max: way.scripts_ms_max(home.place),
+        is_trial: way == Way::Trial,
+        ..Confinement::new(home, room, machine.engine.live_bytes() + host.memory.spare_bytes() as u64)
+    });
+    let bounds = Bounds { confinement, now: machine.now };
+    if way == Way::Elsewhere {
+        return Executed::Elsewhere(bounds);
+    }
+    let ran = run_within(&mut machine.engine, body, command, bounds, &mut host.scratch);
+    host.scripts_until = host.scripts_until.max(host.at) + 2 * ran.confinement.map_or(0, |done| done.spent_ms);
+    if way == Way::Trial && ran.confinement.is_some_and(|done| done.is_out_of_time()) {
+        drop_writes(machine, &ran);
+        return Executed::TooSlow;
+    }
+    Executed::Answered(conclude(machine, body, command, ran, setting, host))
+}
+
+/// Keeps the writes of an aborted command out of the log. The engine must then be rebuilt.
+fn drop_writes(machine: &mut Machine, ran: &Ran) {
+    if ran.has_written {
+        machine.engine.drain_journal(machine.now, |_| {});
+        machine.notes.spoil();
+    }
+}
+
+/// Returns the outcome of a command that has run.
+fn conclude(
+    machine: &mut Machine,
+    body: &Body<'_>,
+    command: &Command<'_>,
+    ran: Ran,
+    setting: Setting,
+    host: &mut Host,
+) -> Box<[u8]> {
+    let is_too_long = ran.answer.len() > Confinement::ANSWER_BYTES_MAX;
+    if is_too_long || ran.confinement.is_some_and(|done| done.is_broken) {
+        drop_writes(machine, &ran);
         let is_transaction = matches!(command.verb, Verb::Call(Call { number: Call::EXEC, .. }));
+        let is_full = ran.confinement.is_some_and(|done| machine.engine.live_bytes() > done.live_bytes_max);
         return match (is_too_long, is_transaction) {
             (true, _) => body.refuse(Error::Line(TOO_LONG), &mut host.scratch),
-            (false, true) if machine.engine.live_bytes() > live_bytes_max => body.refuse(Error::OutOfMemory, &mut host.scratch),
+            (false, true) if is_full => body.refuse(Error::OutOfMemory, &mut host.scratch),
             (false, true) => body.refuse(Error::Line(BROKEN_OFF), &mut host.scratch),
-            (false, false) => outcome::without_messages(answer),
+            (false, false) => outcome::without_messages(ran.answer),
         };
     }
+    let (Ran { answer, miss, .. }, now) = (ran, machine.now);
     if body.role != Role::Plain
         && let Some(waits) = blocking::note(machine, (command, body.role), miss, (setting.origin, host.at))
     {
@@ -272,13 +343,10 @@ enum Miss {
     Failed(Error),
 }
 
-fn run(
-    engine: &mut Engine,
-    (body, command): (&Body<'_>, &Command<'_>),
-    now: Timestamp,
-    scratch: &mut Buffer,
-) -> (Box<[u8]>, Option<Miss>) {
-    let reply = match engine.execute(command, now) {
+fn run_within(engine: &mut Engine, body: &Body<'_>, command: &Command<'_>, bounds: Bounds, scratch: &mut Buffer) -> Ran {
+    let position = engine.journal_position();
+    engine.confine(bounds.confinement);
+    let reply = match engine.execute(command, bounds.now) {
         Reply::Busy => Reply::Error(Error::OutOfMemory),
         reply => reply,
     };
@@ -288,7 +356,8 @@ fn run(
         _ => None,
     };
     let answer = body.encode(outcome::ANSWERED, &reply, scratch);
-    (outcome::with_messages(answer, engine.take_events().unwrap_or_default()), miss)
+    let answer = outcome::with_messages(answer, engine.take_events().unwrap_or_default());
+    Ran { answer, miss, confinement: engine.confine(None), has_written: engine.journal_position() != position }
 }
 
 /// Whether a watched key has another version now.
@@ -306,8 +375,7 @@ fn has_changed(machine: &mut Machine, body: &Body<'_>) -> Result<bool, FrameErro
 /// pipeline of scripts would stop all heartbeats.
 pub(in crate::ordered) fn must_wait(machine: &Machine, body: &[u8], host: &Host) -> bool {
     let registry = machine.engine.registry();
-    let has_script =
-        |command: &Command<'_>| calls_of(command).any(|(call, _)| registry.spec(call.number).is_some_and(is_script));
+    let has_script = |command: &Command<'_>| scripts_count(registry, command) > 0;
     host.scripts_until > host.at + SCRIPTS_AHEAD_MS
         && Body::read(body).is_some_and(|body| body.with_own(registry, has_script) == Ok(true))
 }
@@ -337,11 +405,10 @@ pub(in crate::ordered) fn read_stale(machine: &mut Machine, body: &[u8], host: &
         }
         let (engine, now) = (&mut machine.engine, if takes_own_time { machine.now.max(now) } else { machine.now });
         may_read.then(|| {
-            let (room, live_bytes_max) = (Room::Gone, u64::MAX);
-            engine.confine(body.home.map(|home| Confinement { home, room, live_bytes_max, spent_ms: 0, is_broken: false }));
-            let (answer, _) = run(engine, (&body, command), now, &mut host.scratch);
+            let confinement = body.home.map(|home| Confinement::new(home, Room::Gone, u64::MAX));
+            let ran = run_within(engine, &body, command, Bounds { confinement, now }, &mut host.scratch);
             engine.set_time(machine.now);
-            engine.confine(None).is_none_or(|done| !done.is_broken).then_some(answer)
+            ran.confinement.is_none_or(|done| !done.is_broken).then_some(ran.answer)
         })?
     };
     body.with_own(registry, read).ok()?
@@ -380,6 +447,10 @@ fn calls_of<'a>(command: &Command<'a>) -> impl Iterator<Item = (Call, &'a [u8])>
     own.into_iter().chain(batch::calls(queued))
 }
 
+fn scripts_count(registry: &Registry, command: &Command<'_>) -> usize {
+    calls_of(command).filter(|(call, _)| registry.spec(call.number).is_some_and(is_script)).count()
+}
+
 fn may_grow(registry: &Registry, command: &Command<'_>) -> bool {
     matches!(command.verb, Verb::Store(_) | Verb::Arithmetic(_) | Verb::Get(Get { vivify: Some(_), .. }))
         || calls_of(command).any(|(call, _)| Growth::is_possible(registry, call))
@@ -395,7 +466,7 @@ const SCRIPTS_AHEAD_MS: u64 = 50;
 /// Memory that is kept for encoding the next reply, in bytes.
 const SCRATCH_KEPT_BYTES_MAX: usize = 256 << 10;
 const TOO_LONG: &str = "ERR an answer in strict order may have 64 MiB, so this request has changed nothing; ask for less";
-const BROKEN_OFF: &str = "EXECABORT Transaction discarded because a script was broken off; its scripts have 100 ms together, and --script_memory each";
+const BROKEN_OFF: &str = "EXECABORT Transaction discarded because a script was broken off; its scripts have 100 ms together, and --script_memory each; in a together database they have 3 s";
 
 #[cfg(test)]
 mod tests {
