@@ -80,7 +80,7 @@ pub(super) struct Nearby {
 
 impl Nearby {
     pub fn new(shared: &Shared) -> Self {
-        Self { clock: shared.clock.twin(), forgets: shared.services.forgets.clone() }
+        Self { clock: shared.clock.twin(), forgets: shared.services.ring.invalidations.clone() }
     }
 }
 

@@ -80,15 +80,15 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(keeper.config(), plan.as_ref());
-    disk::open_flash(&mut keeper).map_err(StartError)?.map(|tier| shared.services.flash.set(tier));
+    disk::open_flash(&mut keeper).map_err(StartError)?.map(|tier| shared.services.storage.flash.set(tier));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
     apply_redis_options(keeper.config(), &shared);
     let ordered = ordered::prepare(keeper.config(), plan.as_ref(), &shared)?;
-    shared.services.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
+    shared.services.ring.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
     scripts.apply(&shared.services.scripts.runs);
     keeper.config().jobs.apply(&jobs, &shared, &options);
-    shared.services.crossing.get_or_init(|| crossing);
+    shared.services.multi_core.crossing.get_or_init(|| crossing);
     users.install(&shared.services.users, view.is_some())?;
     shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
     let (queues, requests) = queues();
@@ -141,7 +141,7 @@ fn complete_config(config: &mut Config) -> Result<Named, StartError> {
 }
 
 fn apply_redis_options(config: &Config, shared: &Shared) {
-    config.redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
+    config.redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.options.set(sentinel.clone()));
     config::guard(config, &shared.services);
     if !config.redis.conf.is_on() {
         shared.clock.keep_lifetimes();
@@ -211,12 +211,12 @@ impl ControlPlane {
         let summary = summary::line(self.keeper.config(), &node.cores.shared);
         match self.start(&mut node) {
             Ok(()) => {
-                let io = node.cores.shared.services.backend().name();
+                let io = node.cores.shared.services.event_loops.backend().name();
                 event!("started release {} with --io {io}: {}; {summary}", env!("CARGO_PKG_VERSION"), node.listening);
                 Ok(node)
             }
             // The program goes on, and must get its ports and its memory back. A memory file must get its items back.
-            Err(error) if node.cores.shared.services.is_embedded || node.handover.memory_file.is_some() => {
+            Err(error) if node.cores.shared.services.embedding.is_embedded || node.handover.memory_file.is_some() => {
                 node.handover.sockets.give_back(&node.cores.shared);
                 node.stop();
                 Err(error)
@@ -272,7 +272,11 @@ impl ControlPlane {
             memory: memory.clone(),
             options: reported(options.clone(), admin.as_ref().is_some_and(admin::Prepared::has_admin_port)),
             published: published.clone(),
-            io: if cores.shared.services.backend() == Backend::Streams { IoBackend::Streams } else { IoBackend::Pump },
+            io: if cores.shared.services.event_loops.backend() == Backend::Streams {
+                IoBackend::Streams
+            } else {
+                IoBackend::Pump
+            },
             findings,
             started: cores.shared.clock.now(),
         });
@@ -299,7 +303,7 @@ impl ControlPlane {
 
 /// Applies a node's settings to its process, unless that belongs to another program.
 fn claim_process(cores: &Cores, options: &Options, published: &RingState) {
-    if cores.shared.services.is_embedded {
+    if cores.shared.services.embedding.is_embedded {
         // A host that has taken the endings gets no signal.
         return drop(published.endings());
     }
@@ -412,7 +416,8 @@ fn shared(config: &Config, plan: Option<&RingPlan>) -> Arc<Shared> {
     let options = &config.options;
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
-    (services.is_embedded, services.is_closed_to_clients) = (config.is_embedded, config.is_closed_to_clients);
+    (services.embedding.is_embedded, services.embedding.is_closed_to_clients) =
+        (config.is_embedded, config.is_closed_to_clients);
     services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),
@@ -518,11 +523,11 @@ struct Starter<'a> {
 impl Starter<'_> {
     /// Starts the threads, has them load their items, and only then lets them listen: clients would hang in the backlog.
     fn start_cores(self, keeper: &mut Keeper, sockets: &Sockets) -> Result<Started, StartError> {
-        let cpus = match self.shared.services.is_embedded {
+        let cpus = match self.shared.services.embedding.is_embedded {
             true => vec![None; self.options.cores.into()],
             false => preflight::assign_cpus(self.options.cores),
         };
-        _ = self.shared.services.cpus.set(cpus.clone());
+        _ = self.shared.services.event_loops.cpus.set(cpus.clone());
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
         let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());
@@ -576,8 +581,8 @@ impl Starter<'_> {
     fn engine(&self, core: u16, collection_percent: Option<u8>) -> impl FnOnce() -> engine::Engine + Send + use<> {
         let (options, arena) = (self.engine_options(core), self.arena.clone());
         let (registry, numbers) = (self.registry, self.shared.databases);
-        let Services { scripts, jobs, upstreams, .. } = &self.shared.services;
-        let (scripts, jobs) = (scripts.clone(), jobs.clone());
+        let Services { scripts, embedding, upstreams, .. } = &self.shared.services;
+        let (scripts, jobs) = (scripts.clone(), embedding.jobs.clone());
         let policies = crate::runtime::core::upstream_writes::policies(upstreams);
         move || {
             let mut engine = engine::Engine::new(options, arena);
@@ -618,8 +623,8 @@ impl Starter<'_> {
         let facts = self.plan.is_some().then(|| self.queues.facts.clone());
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
-        let (conflicts, ring_options) = (self.shared.services.conflicts.clone(), config.ring.clone());
-        let frequencies = Some(self.shared.services.frequencies.clone());
+        let (conflicts, ring_options) = (self.shared.services.ring.conflicts.clone(), config.ring.clone());
+        let frequencies = Some(self.shared.services.usage.frequencies.clone());
         move || {
             let (mut engine, mut observer) = (engine(), Observer::new(delimiter, detail));
             (engine.frequencies, observer.frequencies) = (frequencies.clone(), frequencies);

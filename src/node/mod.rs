@@ -141,7 +141,7 @@ impl Node {
     /// Calls `ready` when this node has all that it is to own, votes in its ordered groups, and no member refuses it: at once where it is
     /// alone with one copy, else from a thread. Until then it calls `still` now and then.
     pub fn when_ready(&self, still: impl Fn() + Send + 'static, ready: impl FnOnce() + Send + 'static) {
-        if self.published.view().is_none() && !self.cores.shared.services.may_have_other_ring() {
+        if self.published.view().is_none() && !self.cores.shared.services.ring.may_have_other_ring() {
             return ready();
         }
         let (cores, published) = (self.cores.clone(), self.published.clone());

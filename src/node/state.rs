@@ -208,7 +208,7 @@ impl NodeState {
 
     /// The figures of the flash tier since the last reset; `None` without one.
     pub(super) fn flash(&self) -> Option<FlashFigures> {
-        self.cores.shared.services.flash.get()?;
+        self.cores.shared.services.storage.flash.get()?;
         let cores = self.cores.ask(|core| core.context.shard.engine.flash_statistics().unwrap_or_default());
         Some(FlashFigures::of(&self.cores.shared, &cores)?.since(self.flash_at_reset.as_ref()))
     }
@@ -255,7 +255,7 @@ impl NodeState {
     /// Sets the level of the process's log, unless the node is embedded.
     pub fn set_verbosity(&mut self, level: u32) {
         self.verbosity = level;
-        if !self.cores.shared.services.is_embedded {
+        if !self.cores.shared.services.embedding.is_embedded {
             log::set_max_level(log_level(level));
         }
     }

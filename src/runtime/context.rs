@@ -335,7 +335,7 @@ impl Context {
     /// A connection that watched keys has ended.
     pub fn forget_watched(&self, connection: u32, generation: u32) {
         let ticket = Ticket { connection, generation, slot: u32::MAX, descriptor: -1 };
-        self.mesh.shared.services.watches.begin_ending(self.shard.id);
+        self.mesh.shared.services.multi_core.watches.begin_ending(self.shard.id);
         self.tell_together(ticket, OwnedTogether::Unwatch);
     }
 

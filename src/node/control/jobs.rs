@@ -21,10 +21,10 @@ impl JobThreads {
     /// # Errors
     /// No thread. Those that have started must be stopped.
     pub fn start(&mut self, cores: &Cores, routes: &Routes, registry: &'static Registry) -> Result<(), StartError> {
-        for _ in 0..if cores.shared.services.jobs.has_apart() { THREADS_COUNT } else { 0 } {
+        for _ in 0..if cores.shared.services.embedding.jobs.has_apart() { THREADS_COUNT } else { 0 } {
             let (cores, routes) = (cores.clone(), routes.clone());
             let work = move || {
-                let jobs = &cores.shared.services.jobs;
+                let jobs = &cores.shared.services.embedding.jobs;
                 while let Some(task) = jobs.apart.next() {
                     let (place, name) = (task.place, Box::<[u8]>::from(task.key()));
                     task.run(jobs, registry, || copy(&cores, &routes, place, &name));
@@ -37,7 +37,7 @@ impl JobThreads {
 
     /// Waits for the functions that run.
     pub fn stop(&mut self, cores: &Cores) {
-        cores.shared.services.jobs.apart.close();
+        cores.shared.services.embedding.jobs.apart.close();
         self.0.drain(..).for_each(|thread| _ = thread.join());
     }
 }

@@ -206,7 +206,7 @@ fn add_items(keeper: &Keeper, round: Round, manifest: &mut Manifest) -> Result<V
 
 /// Lets the copies of all logs end at one point in the order of commands: an element that moves between cores is in them exactly once.
 fn cut_logs(cores: &Cores) -> Result<(), String> {
-    let Some(sequencer) = cores.shared.services.sequencer.get() else { return Ok(()) };
+    let Some(sequencer) = cores.shared.services.multi_core.sequencer.get() else { return Ok(()) };
     let (sender, signs) = bounded(cores.inboxes.len());
     sequencer.run_everywhere(&cores.shared.cores, move |core| {
         // Nobody would let go of the files of a backup that has given up.

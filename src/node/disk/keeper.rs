@@ -241,7 +241,8 @@ impl Keeper {
         };
         node.log = self.logging.status();
         if let Ok(cores) = self.cores() {
-            *lock(&cores.shared.services.disk_trouble) = node.log.error.clone().or_else(|| node.snapshots.last_error.clone());
+            *lock(&cores.shared.services.storage.disk_error) =
+                node.log.error.clone().or_else(|| node.snapshots.last_error.clone());
         }
     }
 }

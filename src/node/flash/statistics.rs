@@ -25,7 +25,7 @@ pub(in crate::node) struct FlashFigures {
 impl FlashFigures {
     /// `None` without a tier.
     pub fn of(shared: &Shared, cores: &[Statistics]) -> Option<Self> {
-        let tier = shared.services.flash.get()?;
+        let tier = shared.services.storage.flash.get()?;
         let error = cores.iter().find_map(|core| core.last_error);
         Some(Self {
             rows: [space_rows(tier, cores), traffic_rows(cores), trouble_rows(tier, cores)].concat(),
@@ -35,7 +35,7 @@ impl FlashFigures {
 
     /// The statistics that the cores have last published. It wakes none of them.
     pub fn published(shared: &Shared) -> Option<Self> {
-        shared.services.flash.get()?;
+        shared.services.storage.flash.get()?;
         Self::of(shared, &shared.cores.iter().map(|core| core.board.flash()).collect::<Vec<_>>())
     }
 
@@ -110,7 +110,7 @@ impl FlashFigures {
 
 /// `stats extstore`. Each file is shown as one page, because a terabyte has 65,536 regions.
 pub(in crate::node) fn extstore_pages(shared: &Shared) -> Lines {
-    let files = shared.services.flash.get().map(|tier| tier.regions.live_bytes_by_file()).unwrap_or_default();
+    let files = shared.services.storage.flash.get().map(|tier| tier.regions.live_bytes_by_file()).unwrap_or_default();
     let page = |(file, bytes): (usize, u64)| {
         [("version", 1), ("bytes", bytes), ("bucket", 0), ("free_bucket", 0)]
             .map(|(name, value)| (format!("{file}:{name}"), value.to_string()))
@@ -121,7 +121,7 @@ pub(in crate::node) fn extstore_pages(shared: &Shared) -> Lines {
 /// Corrects memcached's line of `stats settings` that has an effect on a node with a tier.
 pub(in crate::node) fn with_settings(mut lines: Lines, shared: &Shared) -> Lines {
     if let Some(((_, value), tier)) =
-        lines.iter_mut().find(|(name, _)| name == "ext_item_size").zip(shared.services.flash.get())
+        lines.iter_mut().find(|(name, _)| name == "ext_item_size").zip(shared.services.storage.flash.get())
     {
         *value = tier.options.value_bytes_min.to_string();
     }

@@ -26,7 +26,7 @@ pub(in crate::node) struct Watch {
 impl Watch {
     /// `None` without a tier.
     pub fn start(shared: &Arc<Shared>) -> Result<Option<Self>, StartError> {
-        if shared.services.flash.get().is_none() {
+        if shared.services.storage.flash.get().is_none() {
             return Ok(None);
         }
         let ((stop, stopped), shared) = (bounded(0), shared.clone());
@@ -36,7 +36,7 @@ impl Watch {
                 && let Some(figures) = FlashFigures::published(&shared)
             {
                 let sentences = troubles.iter_mut().filter_map(|trouble| trouble.review(&figures)).collect();
-                *lock(&shared.services.flash_troubles) = sentences;
+                *lock(&shared.services.storage.flash_errors) = sentences;
             }
         };
         let thread = std::thread::Builder::new().name("pbcache-tier".into()).spawn(run).map_err(StartError::no_thread)?;

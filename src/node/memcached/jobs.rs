@@ -28,7 +28,7 @@ pub(super) fn with_conflicts(mut lines: Lines, conflicts: &Conflicts) -> Lines {
 
 /// `stats conflicts`: the counts, then the latest keys, the newest first.
 pub(super) fn conflicts(shared: &Shared, hides_keys: bool) -> Lines {
-    let conflicts = &shared.services.conflicts;
+    let conflicts = &shared.services.ring.conflicts;
     let mut lines = with_conflicts(Lines::new(), conflicts);
     for (index, Conflict { place, name, node, unix_ms, has_won }) in conflicts.latest().into_iter().enumerate() {
         let mut put = |field: &str, value: String| lines.push((format!("{index}:{field}"), value));
@@ -47,8 +47,8 @@ pub(super) fn conflicts(shared: &Shared, hides_keys: bool) -> Lines {
 pub(super) fn with_settings(mut lines: Lines, shared: &Shared) -> Lines {
     let (databases, services) = (&shared.databases, &shared.services);
     let mode_of = |number: u8| match databases.place_of(number) {
-        place if services.conflicts.reloads(place) => "reload",
-        place if services.conflicts.keeps(place) => "keep",
+        place if services.ring.conflicts.reloads(place) => "reload",
+        place if services.ring.conflicts.keeps(place) => "keep",
         _ => "count",
     };
     let conflicts = if (0..databases.count).all(|number| mode_of(number) == mode_of(0)) {
@@ -57,7 +57,8 @@ pub(super) fn with_settings(mut lines: Lines, shared: &Shared) -> Lines {
         let chosen = (0..databases.count).filter(|&number| mode_of(number) != "count");
         chosen.map(|number| format!("{number}={}", mode_of(number))).collect::<Vec<_>>().join(",")
     };
-    let note = services.note.get().filter(|note| !note.is_empty()).map_or("none".into(), |note| note.replace(' ', "%20"));
+    let note =
+        services.embedding.note.get().filter(|note| !note.is_empty()).map_or("none".into(), |note| note.replace(' ', "%20"));
     lines.extend([("pbcache_conflicts".into(), conflicts), ("pbcache_note".into(), note)]);
     lines
 }

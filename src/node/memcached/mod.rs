@@ -108,7 +108,7 @@ impl MemcachedState {
             "ordered" if node.cores.shared.services.ordered.get().is_some() => {
                 Response::Stats(ordered::figures::stats(&node.ring))
             }
-            "jobs" => Response::Stats(jobs::stats(&node.cores.shared.services.jobs)),
+            "jobs" => Response::Stats(jobs::stats(&node.cores.shared.services.embedding.jobs)),
             "conflicts" => Response::Stats(jobs::conflicts(&node.cores.shared, node.options.dump_disabled)),
             "storage" => Response::Stats(disk::stats(&node.persistence.status())),
             "upstream" if words.next() == Some("refused") => match node.options.dump_disabled {
@@ -229,9 +229,10 @@ fn ring_stats(node: &NodeState, group: &str, rest: &[u8]) -> Response {
             Some(key) => Response::Stats(ring::stats_where(view, &node.cores, &node.options, key)),
             None => Response::error("CLIENT_ERROR usage: stats where KEY"),
         },
-        _ => {
-            Response::Stats(jobs::with_conflicts(ring::stats_handoff(view, &node.cores), &node.cores.shared.services.conflicts))
-        }
+        _ => Response::Stats(jobs::with_conflicts(
+            ring::stats_handoff(view, &node.cores),
+            &node.cores.shared.services.ring.conflicts,
+        )),
     }
 }
 

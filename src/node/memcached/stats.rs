@@ -362,16 +362,16 @@ pub(super) fn with_access(mut lines: Lines, cores: &[AccessCounts]) -> Lines {
 
 /// Completes `stats settings`.
 pub(super) fn with_crossing(mut lines: Lines, services: &Services) -> Lines {
-    lines.push(("pbcache_crossing".into(), services.crossing.get().copied().unwrap_or_default().name().into()));
+    lines.push(("pbcache_crossing".into(), services.multi_core.crossing.get().copied().unwrap_or_default().name().into()));
     lines
 }
 
 /// Corrects the lines of `stats` and `stats settings` that name the I/O backend. `Options` cannot tell that it is epoll.
 pub(in crate::node) fn with_backend(mut lines: Lines, services: &Services) -> Lines {
-    for (name, value) in lines.iter_mut().filter(|_| services.backend().is_on_epoll()) {
+    for (name, value) in lines.iter_mut().filter(|_| services.event_loops.backend().is_on_epoll()) {
         match name.as_str() {
             "libevent" => *value = "none-epoll".into(),
-            "pbcache_io" | "pbcache_engine" => *value = services.backend().name().into(),
+            "pbcache_io" | "pbcache_engine" => *value = services.event_loops.backend().name().into(),
             _ => {}
         }
     }

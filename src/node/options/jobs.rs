@@ -44,8 +44,8 @@ impl JobSettings {
     /// Gives them to the cores of a node, with the `jobs` that were taken out.
     pub(crate) fn apply(&self, jobs: &[NamedJob], shared: &Shared, options: &Options) {
         static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-        shared.services.jobs.install(jobs, || STARTED.elapsed().as_micros() as u64);
-        shared.services.note.get_or_init(|| self.note.clone());
+        shared.services.embedding.jobs.install(jobs, || STARTED.elapsed().as_micros() as u64);
+        shared.services.embedding.note.get_or_init(|| self.note.clone());
         self.conflicts.apply(shared, options);
     }
 }
@@ -82,8 +82,8 @@ impl ConflictModes {
             shared.databases.keep_losers();
         }
         let places = |numbers: &[u8]| numbers.iter().map(|&number| shared.databases.place_of(number)).collect();
-        shared.services.conflicts.configure(places(&self.reloaded), options.dump_disabled);
-        shared.services.conflicts.keep(places(&self.kept));
+        shared.services.ring.conflicts.configure(places(&self.reloaded), options.dump_disabled);
+        shared.services.ring.conflicts.keep(places(&self.kept));
     }
 }
 

@@ -13,7 +13,7 @@ use super::mistakes::{Mistake, conflict};
 use super::values::{PRIVATE_NETWORKS, Values};
 use crate::limits;
 use crate::protocol::Protocols;
-use crate::runtime::shared::services::SentinelOptions;
+use crate::runtime::shared::features::SentinelOptions;
 
 /// The options that only a [`Config`](super::Config) holds.
 pub(super) const NAMES: &[&str] = &[

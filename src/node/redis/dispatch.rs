@@ -231,7 +231,7 @@ fn execute(
             answer.ok();
         }
         Query::Script(query) => server::scripts::answer(&redis.keyspace, query, &words[2..], answer)?,
-        Query::JobNames => jobs::names(&node.cores.shared.services.jobs, answer),
+        Query::JobNames => jobs::names(&node.cores.shared.services.embedding.jobs, answer),
         Query::Time => server::time(answer),
         Query::Role => server::role(answer),
         Query::Wait => server::wait(node, &words[1..], answer)?,

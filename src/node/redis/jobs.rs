@@ -36,7 +36,7 @@ pub(super) fn names(jobs: &Jobs, answer: &mut Answer<'_>) {
 
 /// The note of this node; empty if it has none.
 pub(in crate::node) fn own_note(cores: &Cores) -> String {
-    cores.shared.services.note.get().cloned().unwrap_or_default()
+    cores.shared.services.embedding.note.get().cloned().unwrap_or_default()
 }
 
 impl Homes {

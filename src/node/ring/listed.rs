@@ -45,7 +45,7 @@ impl Listed {
     pub fn run(self, requests: &Receiver<MembersRequest>) {
         // With one copy no other node has this one's items.
         match self.view.ring.redundancy() {
-            1 => self.cores.shared.services.set_filled(),
+            1 => self.cores.shared.services.ring.set_filled(),
             _ => super::readiness::watch(&self.cores, &self.published, self.view.me_index.is_none()),
         }
         let listed = Arc::new(self);

@@ -18,17 +18,17 @@ use crate::runtime::shared::Shared;
 /// Notes when the node has its share: at once where it is alone, else from a thread that ends then.
 pub(super) fn watch(cores: &Cores, published: &Arc<RingState>, is_front: bool) {
     if published.view().is_none() {
-        return cores.shared.services.set_filled();
+        return cores.shared.services.ring.set_filled();
     }
     let (cores, published) = (cores.clone(), published.clone());
     let run = move || {
-        while !cores.shared.leaving.load(Ordering::Acquire) && !cores.shared.services.is_filled() {
+        while !cores.shared.leaving.load(Ordering::Acquire) && !cores.shared.services.ring.is_filled() {
             // Members that refuse this node count as down, but they keep its share.
             if is_awaiting(&cores.shared, &published)
                 && super::is_whole(&published, &cores, is_front)
                 && published.check_refusals().is_empty()
             {
-                return cores.shared.services.set_filled();
+                return cores.shared.services.ring.set_filled();
             }
             std::thread::sleep(LOOK_PAUSE);
         }
@@ -41,12 +41,12 @@ pub(super) fn watch(cores: &Cores, published: &Arc<RingState>, is_front: bool) {
 /// Whether the node waits for its share. The nodes of an explicit list look for each other only after a probe has come, or when a client needs them.
 pub(in crate::node) fn is_awaiting(shared: &Shared, published: &RingState) -> bool {
     let services = &shared.services;
-    !services.is_filled() && published.view().is_some() && (published.has_table() || services.is_fill_awaited())
+    !services.ring.is_filled() && published.view().is_some() && (published.has_table() || services.ring.is_fill_awaited())
 }
 
 /// Whether the node has had its share. It looks for it from now on.
 pub(in crate::node) fn ask_filled(shared: &Shared, published: &RingState) -> bool {
-    !shared.services.may_have_other_ring() && (published.view().is_none() || shared.services.ask_filled())
+    !shared.services.ring.may_have_other_ring() && (published.view().is_none() || shared.services.ring.ask_filled())
 }
 
 /// Waits a moment for a node that lacks nothing, and only has not found that out yet. Returns whether it has had its share.

@@ -62,7 +62,7 @@ pub(super) struct FlashUse {
 impl FlashUse {
     /// `None` without `--flash`. Wakes no core.
     pub(super) fn of(cores: &Cores) -> Option<Self> {
-        let regions = &cores.shared.services.flash.get()?.regions;
+        let regions = &cores.shared.services.storage.flash.get()?.regions;
         let [stored_bytes, used_bytes] = regions.stored_and_plain_bytes();
         let plain = |bytes: u64| (bytes as f64 * used_bytes.max(1) as f64 / stored_bytes.max(1) as f64) as u64;
         let (kept_bytes, kept_bytes_max) = (plain(regions.kept_bytes()), plain(regions.kept_bytes_max()));

@@ -49,9 +49,11 @@ impl Prepared {
 
     /// Tells the cores the rule of each listener, before they listen. Returns the line that tells where the node listens.
     pub fn configure(self, shared: &Shared, options: &Options) -> String {
-        let announcement = listeners::announcement(options, &self.options, shared.services.sentinel_port());
-        let rules = listeners::tls_rules(options, &self.options, shared.services.sentinel_port());
-        if let Some(certificates) = self.certificates.as_ref().filter(|_| !shared.services.is_embedded).map(Arc::downgrade) {
+        let announcement = listeners::announcement(options, &self.options, shared.services.sentinel.port());
+        let rules = listeners::tls_rules(options, &self.options, shared.services.sentinel.port());
+        if let Some(certificates) =
+            self.certificates.as_ref().filter(|_| !shared.services.embedding.is_embedded).map(Arc::downgrade)
+        {
             // A failure is logged.
             signals::on_hangup(move || drop(certificates.upgrade().map(|certificates| certificates.refresh())));
         }

@@ -110,7 +110,7 @@ impl Facts {
     /// The disk's error, if any. The node stays healthy and ready: it serves reads, and a restart would lose data that is only in
     /// memory.
     pub(super) fn disk_trouble(&self) -> Option<String> {
-        self.shared.services.disk_trouble.lock().ok()?.clone()
+        self.shared.services.storage.disk_error.lock().ok()?.clone()
     }
 
     /// Returns the reasons why the node is not ready, like `hindrances`, but after a handshake with each member that has no link
@@ -142,7 +142,7 @@ impl Facts {
         if self.published.is_removed.load(Ordering::Relaxed) {
             reasons.push("the ring has removed the node, which delivers its last writes".into());
         }
-        if self.shared.services.may_have_other_ring() {
+        if self.shared.services.ring.may_have_other_ring() {
             reasons.push("the node has just started alone, and may belong to a ring that runs already".into());
         }
         if readiness::is_awaiting(&self.shared, &self.published) {

@@ -315,7 +315,7 @@ pub fn node(facts: &Facts, actions_allowed: bool, keys_shown: bool) -> NodeFacts
         started_unix_s: facts.started.unix_ms / 1000,
         uptime_s: process.uptime_s,
         cores: facts.options.cores,
-        io: facts.shared.services.backend().name().into(),
+        io: facts.shared.services.event_loops.backend().name().into(),
         listening: facts.options.addresses.iter().map(ToString::to_string).collect(),
         ready: reasons.is_empty(),
         reasons,
@@ -505,7 +505,7 @@ pub(in crate::node) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
     snapshots.iter().flat_map(|core| &core.kinds).for_each(|kind| all.merge(kind));
     let peers: Option<Vec<_>> =
         facts.view().map(|view| view.others().map(|peer| member_now(facts, &view, snapshots, peer)).collect());
-    let has_disk = facts.options.data_dir.is_some() || facts.shared.services.flash.get().is_some();
+    let has_disk = facts.options.data_dir.is_some() || facts.shared.services.storage.flash.get().is_some();
     Sample {
         unix_ms: facts.shared.clock.now().unix_ms,
         gets: sum(|core| core.counters.get_hits + core.counters.get_misses),
@@ -547,7 +547,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
     let mut say = |level: Level, text: String| found.push(Verdict { level, text });
     facts.ailments().into_iter().for_each(|text| say(Level::Bad, text));
     facts.disk_trouble().into_iter().for_each(|text| say(Level::Bad, text));
-    crate::sync::lock(&facts.shared.services.flash_troubles).iter().for_each(|text| say(Level::Bad, text.clone()));
+    crate::sync::lock(&facts.shared.services.storage.flash_errors).iter().for_each(|text| say(Level::Bad, text.clone()));
     if let Some(flash) = FlashFigures::published(&facts.shared)
         && let Some(percent @ 90..100) = (100 * flash.get("kept_bytes")).checked_div(flash.get("kept_limit_bytes"))
     {

@@ -132,7 +132,7 @@ impl Editor<'_> {
 
 /// Has SIGHUP read the files again, if there are any.
 pub(super) fn reload_on_hangup(cores: &Cores, ring: &Arc<RingState>) {
-    if cores.shared.services.is_embedded
+    if cores.shared.services.embedding.is_embedded
         || cores.shared.services.users.files.get().is_none_or(|files| *files == Files::default())
     {
         return;

@@ -236,7 +236,7 @@ impl Connection {
             return false;
         }
         self.is_undecided &= fresh.is_empty() && client.input.bytes.is_empty();
-        if !self.is_undecided && context.mesh.shared.services.is_closed_to_clients {
+        if !self.is_undecided && context.mesh.shared.services.embedding.is_closed_to_clients {
             context.shard.counters.rejected_connections += 1;
             output.put(embedded::CLOSED);
             client.input.closing = true;

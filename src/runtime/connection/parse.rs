@@ -57,7 +57,7 @@ pub(super) fn receive(
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {
         client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));
-        client.session.lacks_share = context.mesh.shared.services.lacks_share(context.shard.cluster.is_some());
+        client.session.lacks_share = context.mesh.shared.services.ring.lacks_share(context.shard.cluster.is_some());
     }
     let (bytes_start, bodies_start) = (output.bytes.len(), output.bodies.len());
     consume(client, requester, fresh, context, output);
@@ -75,7 +75,7 @@ pub(super) fn receive(
         http::note_progress(client, context);
         // The request may have been a probe, which a node of an explicit list passes only after it has looked for the others.
         if client.session.lacks_share {
-            context.mesh.shared.services.ask_filled();
+            context.mesh.shared.services.ring.ask_filled();
         }
     }
     if long_request::may_apply(client) {

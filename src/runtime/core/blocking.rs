@@ -40,7 +40,7 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
 /// Delivers the reply that a core has made. If the client has gone meanwhile, the transaction thread puts the elements back.
 pub(super) fn deliver_or_undo(core: &mut Core, Served { ticket, command, bytes }: Served) {
     if let Some(undo) = deliver(core, ticket, bytes).err().and_then(|bytes| command.undo(&bytes)) {
-        core.shared().services.waiters().undone.push(undo);
+        core.shared().services.blocked.waiters().undone.push(undo);
         core.context.wake_together();
     }
 }

@@ -63,7 +63,7 @@ pub struct Bridge {
     learned_at: Monotonic,
     outputs: Outputs,
     pub(super) askers: Askers,
-    /// This core counts in `Services::field_expiry_refusals`.
+    /// This core counts in `RingState::field_expiry_refusals`.
     refuses_field_expiry: bool,
     /// The counts of contests in `Services` that include this core.
     contested: Contested,
@@ -230,9 +230,9 @@ impl Core {
         };
         let (peers, services, bridge) =
             (&self.context.shard.engine.peers, &self.context.mesh.shared.services, &mut self.bridge);
-        count(&services.field_expiry_refusals, &mut bridge.refuses_field_expiry, peers.refuses_field_expiry);
-        count(&services.cached_contests, &mut bridge.contested.cached, peers.contested.cached);
-        count(&services.kept_contests, &mut bridge.contested.kept, peers.contested.kept);
+        count(&services.ring.field_expiry_refusals, &mut bridge.refuses_field_expiry, peers.refuses_field_expiry);
+        count(&services.ring.cached_contests, &mut bridge.contested.cached, peers.contested.cached);
+        count(&services.ring.kept_contests, &mut bridge.contested.kept, peers.contested.kept);
     }
 
     /// Whether a deadline is pending, so that the core may wait for a tick but must not park.

@@ -221,7 +221,7 @@ impl Core {
     pub fn new(mut deps: CoreDeps) -> Self {
         let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
         let flash = FlashIo::begin(&mut deps.shard, &deps.mesh.shared);
-        let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
+        let crossing = deps.mesh.shared.services.multi_core.crossing.get().copied().unwrap_or_default();
         let outbox = Outbox {
             shared: deps.mesh.shared.clone(),
             channels: deps.channels.clone(),
@@ -337,7 +337,8 @@ impl Core {
 
     /// The time for background work. A script's clock is frozen, so keys that expire while it runs must not be removed yet.
     fn upkeep_time(&self) -> Timestamp {
-        let (start, now) = (Timestamp { unix_ms: self.shared().services.script_start_ms.load(Relaxed) }, self.context.now);
+        let (start, now) =
+            (Timestamp { unix_ms: self.shared().services.multi_core.script_start_ms.load(Relaxed) }, self.context.now);
         if now < start.plus_ms(SCRIPT_HOLD_MS_MAX) { now.min(start) } else { now }
     }
 

@@ -73,7 +73,7 @@ impl Listener {
     pub(super) fn session_for(&self, options: protocol::Options, services: &Services) -> Session {
         let mut session = self.session(options);
         let is_own = |port| self.name.parse().is_ok_and(|address: SocketAddr| address.port() == port);
-        session.login.is_at_sentinel_port = services.sentinel_port().is_some_and(is_own);
+        session.login.is_at_sentinel_port = services.sentinel.port().is_some_and(is_own);
         session
     }
 

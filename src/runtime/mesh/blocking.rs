@@ -62,7 +62,7 @@ impl Outbox {
         {
             let are_free = (0..cores.count()).all(|index| is_free(engines.get(index)));
             let mut is_crowded = false;
-            if let Some(mut waiters) = are_free.then(|| services.current_waiters()).flatten() {
+            if let Some(mut waiters) = are_free.then(|| services.blocked.current_waiters()).flatten() {
                 let (now, had_room) = (self.shared.clock.now(), waiters.deserted.len() < DESERTED_COUNT_MAX);
                 let mut arrivals =
                     Arrivals { outbox: self, cores, engines, core, now, to_wake, read_bytes_left: READ_BYTES_MAX };
@@ -176,7 +176,7 @@ impl Arrivals<'_> {
         let Some((Waiter { client, command, .. }, deserted)) = waiters.remove(turn) else { return };
         waiters.deserted.extend(deserted.into_iter().map(|key| (key.hash(), key)));
         let services = &self.outbox.shared.services;
-        services.count_waiters(waiters);
+        services.blocked.count_waiters(waiters);
         let served = Served { ticket: client.ticket, command, bytes };
         if services.channels.broker.push(client.reader(), Push::Served(Box::new(served))) {
             self.to_wake.insert(client.core.0.into());

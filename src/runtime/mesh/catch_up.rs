@@ -187,7 +187,7 @@ impl WaitSignal {
 /// Whether a core may have unread input, and will read it soon. While the node stops, a core without connections may have ended.
 pub(crate) fn is_worth_asking(core: usize, shared: &Shared) -> bool {
     (shared.cores[core].connections.load(Relaxed) > 0 || shared.listening.load(Relaxed) as usize == shared.cores.len())
-        && shared.services.has_event_loop()
+        && shared.services.event_loops.are_running()
         && !shared.services.scripts.runs.is_busy(core as u16)
 }
 

@@ -118,9 +118,9 @@ impl Mesh {
         }
         let ids = (0..cores as u16).map(ShardId);
         let announced: Arc<[Announced]> = (0..cores).map(|_| Announced::default()).collect();
-        let sequencer = shared.services.sequencer.get_or_init(|| Arc::new(Sequencer::new(cores)));
+        let sequencer = shared.services.multi_core.sequencer.get_or_init(|| Arc::new(Sequencer::new(cores)));
         ids.zip(peers)
-            .zip(Access::of_node(cores, shared.services.offers.get_or_init(|| Offers::new(cores)).clone()))
+            .zip(Access::of_node(cores, shared.services.multi_core.offers.get_or_init(|| Offers::new(cores)).clone()))
             .zip(CatchUp::of_node(cores))
             .map(|(((id, peers), access), catch_up)| Mesh {
                 id,

@@ -53,12 +53,13 @@ impl Shared {
         let services = &self.services;
         (images.database, images.now_ms) = (self.databases.number_of(place), now.unix_ms);
         images.subscribers.get_or_insert_with(|| services.scripts.subscribers.clone());
-        images.lookups.get_or_insert_with(|| services.lookups.clone());
+        images.lookups.get_or_insert_with(|| services.usage.lookups.clone());
         images.answer_bytes_max = Some(answer_bytes_max);
-        images.skips_events = !services.wants_events.load(Relaxed);
-        images.tells_new_keys = services.wants_new_keys.load(Relaxed);
-        images.refuses_field_expiry = services.field_expiry_refusals.load(Relaxed) > 0;
-        let contests = if self.databases.is_kept(place) { &services.kept_contests } else { &services.cached_contests };
+        images.skips_events = !services.keyspace_events.are_on.load(Relaxed);
+        images.tells_new_keys = services.keyspace_events.include_new_keys.load(Relaxed);
+        images.refuses_field_expiry = services.ring.field_expiry_refusals.load(Relaxed) > 0;
+        let contests =
+            if self.databases.is_kept(place) { &services.ring.kept_contests } else { &services.ring.cached_contests };
         images.may_conflict = contests.load(Relaxed) > 0;
     }
 
@@ -67,7 +68,7 @@ impl Shared {
         // A command without keys, such as `PUBLISH`, has no entry for its database yet.
         batch::calls(&batch.bytes).for_each(|(call, _)| _ = copies.entry(call.database).or_default());
         for (place, images) in copies {
-            images.jobs = Some(self.services.jobs.clone());
+            images.jobs = Some(self.services.embedding.jobs.clone());
             self.prepare_copies(images, *place, now, answer_bytes_max);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `services` | connection limits, and the shared state of the features |
+//! | `services` | connection limits, and one struct for each feature |
+//! | `features`, `ring_state` | the structs of the small features; that of the ring |
 //! | `backend` | the I/O backend that the cores run on |
 //! | `core_set` | sets of cores |
 //! | `outages` | the members that the log has called unreachable |
@@ -14,7 +15,8 @@
 //! | `requests` | the requests from cores to the control plane |
 //! | `broker`, `pubsub_queue`, `monitors` | subscriptions and messages; the pub/sub thread's queue; the clients of `MONITOR` |
 //! | `event_order` | the events that wait for earlier writes on other cores |
-//! | `waiters`, `waiter_keys`, `hash_filter` | the blocked clients; the other keys that a write reaches through them; a test for both without a lock |
+//! | `blocked`, `waiters` | the blocked clients: their shared state, and their table |
+//! | `waiter_keys`, `hash_filter` | the other keys that a write reaches through blocked clients; a test for keys without a lock |
 //! | `watches` | the keys that connections watch |
 //! | `retries` | the moment at which a request that waits for engines goes to the transaction thread |
 //! | `copies` | commands on copies of their keys |
@@ -23,11 +25,13 @@
 //! Lives here: [`Shared`], and the sleep state of each core. Not here: the queues between cores (`mesh`).
 
 pub(crate) mod backend;
+mod blocked;
 pub(crate) mod broker;
 pub(crate) mod copies;
 pub(crate) mod core_set;
 pub(super) mod disk_watermarks;
 mod event_order;
+pub(crate) mod features;
 mod hash_filter;
 pub(super) mod monitors;
 pub(crate) mod outages;
@@ -35,6 +39,7 @@ pub(crate) mod pubsub_queue;
 pub(crate) mod refusals;
 pub(crate) mod requests;
 mod retries;
+mod ring_state;
 pub(crate) mod sequencer_faults;
 pub(crate) mod services;
 pub(crate) mod settings;

@@ -125,7 +125,7 @@ impl Shared {
 
     fn broker_without_thread(&self) -> Option<&Broker> {
         let queue = &self.services.channels;
-        (self.services.is_standalone() && queue.bytes.load(Acquire) == 0).then_some(&queue.broker)
+        (self.services.ring.is_standalone() && queue.bytes.load(Acquire) == 0).then_some(&queue.broker)
     }
 
     /// Passes a request about channels on: before the events of the batches that are pending on the cores `ahead_of`, after all others.

@@ -108,8 +108,10 @@ fn value_of(name: &str, facts: &Facts, settings: &Settings) -> Option<String> {
         "memory_size" => (facts.memory.limit_bytes() >> 20).to_string(),
         "protocol" => settings.get("binding_protocol")?.replace("auto-negotiate", "auto"),
         "redis_cluster" => if facts.shared.databases.is_cluster() { "on" } else { "off" }.into(),
-        "redis_sentinel" => facts.shared.services.sentinel.get().map_or("none".into(), |sentinel| sentinel.name.clone()),
-        "redis_sentinel_port" => facts.shared.services.sentinel_port().map_or("none".into(), |port| port.to_string()),
+        "redis_sentinel" => {
+            facts.shared.services.sentinel.options.get().map_or("none".into(), |sentinel| sentinel.name.clone())
+        }
+        "redis_sentinel_port" => facts.shared.services.sentinel.port().map_or("none".into(), |port| port.to_string()),
         "disable_watch" => switch(options.watch_disabled),
         "daemon" => switch(options.daemon),
         "lock_memory" => switch(options.lock_memory),

@@ -71,7 +71,7 @@ pub(in crate::node) async fn members(State(app): State<Arc<App>>) -> Response {
 }
 
 fn outages(facts: &Facts) -> Vec<Value> {
-    let transitions = facts.shared.services.outages.transitions().into_iter();
+    let transitions = facts.shared.services.ring.outages.transitions().into_iter();
     transitions
         .map(|each| json!({ "unix_ms": each.unix_ms, "node": each.member.as_str(), "reachable": each.is_reachable }))
         .collect()

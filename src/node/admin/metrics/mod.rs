@@ -166,7 +166,7 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
         let total = peer_total(snapshots, peer);
         let labels = || vec![("node", view.id_of(peer).as_str().to_string())];
         let is_away = total.links_up == 0 && total.links_away > 0;
-        let fault = facts.shared.services.outages.error_of(view.id_of(peer)).map(|error| error.cause);
+        let fault = facts.shared.services.ring.outages.error_of(view.id_of(peer)).map(|error| error.cause);
         for cause in Cause::ALL {
             let help = "1 while this node counts as down for this cause, although it has answered";
             let labels = [labels(), vec![("cause", cause.name().into())]].concat();
@@ -206,7 +206,7 @@ fn put_node(families: &mut Families, facts: &Facts) {
         ("version", env!("CARGO_PKG_VERSION").to_string()),
         ("memcached", crate::protocol::VERSION.to_string()),
         ("commit", option_env!("PBCACHE_COMMIT").unwrap_or("unknown").to_string()),
-        ("io", facts.shared.services.backend().name().into()),
+        ("io", facts.shared.services.event_loops.backend().name().into()),
     ];
     gauge("pbcache_build_info", "1; what this program is, in its labels", labels, 1);
     let watching = facts.shared.services.open();
@@ -224,10 +224,10 @@ fn put_scripts(families: &mut Families, scripts: &Scripts) {
 }
 
 fn put_jobs(families: &mut Families, services: &crate::runtime::shared::services::Services) {
-    for (job, counts) in services.jobs.list() {
+    for (job, counts) in services.embedding.jobs.list() {
         families.put_rows("pbcache_job_", &vec![("job", job.to_string())], &counts.rows());
     }
-    families.put_rows("pbcache_", &vec![], &services.conflicts.rows());
+    families.put_rows("pbcache_", &vec![], &services.ring.conflicts.rows());
 }
 
 fn put_users(families: &mut Families, counts: Counts) {

@@ -37,7 +37,7 @@ impl Keyspace {
         if database == 0 && upstream_writes::pending_count(&self.cores) > 0 {
             return Err(upstream_writes::NO_FLUSH.into());
         }
-        let keeps_losers = self.cores.shared.services.conflicts.keeps_any();
+        let keeps_losers = self.cores.shared.services.ring.conflicts.keeps_any();
         let in_conflict = if keeps_losers { losers::keys_with_losers(self, |_| true)? } else { Vec::new() };
         let (own, others): (Vec<_>, Vec<_>) = in_conflict.into_iter().partition(|key| database_of(key).0 == database);
         if others.is_empty() && !self.has_others(database)? {

@@ -145,7 +145,7 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     let mut text = String::new();
     let has_upstreams = !node.cores.shared.services.upstreams.rules().is_empty();
     let groups = node.cores.shared.services.ordered.get().map(|_| ("ordered", true));
-    let flash = node.cores.shared.services.flash.get().map(|_| ("flash", true));
+    let flash = node.cores.shared.services.storage.flash.get().map(|_| ("flash", true));
     for (name, is_default) in
         SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))).chain(groups).chain(flash)
     {
@@ -209,7 +209,7 @@ fn server(figures: &Figures<'_>) -> Lines {
         ("pbcache_version", env!("CARGO_PKG_VERSION").into()),
         ("os", format!("Linux {}", std::env::consts::ARCH)),
         ("arch_bits", usize::BITS.to_string()),
-        ("multiplexing_api", figures.node.cores.shared.services.backend().interface().into()),
+        ("multiplexing_api", figures.node.cores.shared.services.event_loops.backend().interface().into()),
         ("process_id", process.pid.to_string()),
         ("run_id", figures.redis.run_id.clone()),
         ("tcp_port", options.redis_port.unwrap_or(options.port).to_string()),
@@ -229,8 +229,11 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
         ("maxclients", figures.node.options.conn_limit.to_string()),
         ("blocked_clients", clients::blocked(figures.node).to_string()),
         ("tracking_clients", clients::tracking(figures.node).to_string()),
-        ("total_blocking_keys", figures.node.cores.shared.services.awaited_keys_count.load(Relaxed).to_string()),
-        ("total_blocking_keys_on_nokey", figures.node.cores.shared.services.consumed_keys_count.load(Relaxed).to_string()),
+        ("total_blocking_keys", figures.node.cores.shared.services.blocked.awaited_keys_count.load(Relaxed).to_string()),
+        (
+            "total_blocking_keys_on_nokey",
+            figures.node.cores.shared.services.blocked.consumed_keys_count.load(Relaxed).to_string(),
+        ),
     ])
 }
 

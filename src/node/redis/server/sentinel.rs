@@ -129,7 +129,7 @@ impl Sight {
 /// Whether the client with this socket has connected to `--redis_sentinel_port`.
 pub(in crate::node::redis) fn is_own_port(node: &NodeState, descriptor: i32) -> bool {
     let shared = &node.cores.shared;
-    shared.services.sentinel_port().is_some()
+    shared.services.sentinel.port().is_some()
         && PortKind::of(&node.options, shared, topology::called_by(descriptor)) == PortKind::Sentinel
 }
 

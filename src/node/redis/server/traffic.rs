@@ -21,7 +21,8 @@ pub(super) struct Traffic {
 impl Traffic {
     pub fn take(cores: &Cores) -> Self {
         let services = &cores.shared.services;
-        let (scripted, copies) = (services.scripts.tally.list().map(|(_, count)| count.calls).sum(), services.lookups.read());
+        let (scripted, copies) =
+            (services.scripts.tally.list().map(|(_, count)| count.calls).sum(), services.usage.lookups.read());
         let add = |sum: Self, core: Self| Self {
             commands: sum.commands + core.commands,
             hits: sum.hits + core.hits,

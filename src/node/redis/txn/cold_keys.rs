@@ -66,7 +66,7 @@ impl Loan {
 pub(super) fn admit(transactions: &mut Transactions, request: ControlRequest) {
     let OwnedControl::Together(together) = &request.control else { return };
     let keys = match together {
-        _ if transactions.cores.shared.services.flash.get().is_none() => Vec::new(),
+        _ if transactions.cores.shared.services.storage.flash.get().is_none() => Vec::new(),
         OwnedTogether::Call { batch, may_wait: false } | OwnedTogether::Exec { batch, .. } => {
             let needs = needed_in_copies(transactions, batch).into_iter().flatten();
             needs.filter(|(_, need)| *need == CopyNeed::Value).map(|(key, _)| key).collect()
@@ -156,7 +156,7 @@ pub(super) fn complete(
 
 /// The needs of a batch's commands, by key. `None` on a node without flash, which lends all values.
 pub(super) fn needed_in_copies(transactions: &Transactions, batch: &Batch) -> Option<BTreeMap<KeyName, CopyNeed>> {
-    transactions.cores.shared.services.flash.get()?;
+    transactions.cores.shared.services.storage.flash.get()?;
     let (registry, mut needs) = (transactions.registry, BTreeMap::new());
     for (call, words) in batch::calls(&batch.bytes) {
         let need = registry.spec(call.number).map(|spec| with_words(words, call.is_line, |words| CopyNeed::of(spec, words)));

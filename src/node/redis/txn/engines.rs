@@ -97,8 +97,8 @@ pub(super) fn visit<'t>(
 fn begin_visit(transactions: &Transactions, core: usize, now: Timestamp) -> Option<Visit<'_>> {
     let (services, id) = (&transactions.cores.shared.services, ShardId(core as u16));
     // Check the inbox first: the core handles a message that has left it before offering its engine again.
-    let offers = services.offers.get().filter(|_| transactions.cores.inboxes[core].is_empty())?;
-    offers.visit(id, now).filter(|_| services.sequencer.get().is_some_and(|sequencer| !sequencer.is_pending(id)))
+    let offers = services.multi_core.offers.get().filter(|_| transactions.cores.inboxes[core].is_empty())?;
+    offers.visit(id, now).filter(|_| services.multi_core.sequencer.get().is_some_and(|sequencer| !sequencer.is_pending(id)))
 }
 
 /// Ends a visit, and sends its invalidations before the writer gets its reply. The core would send them later.

@@ -54,7 +54,7 @@ pub(super) fn lock(transactions: &Transactions) -> bool {
     let shared = &transactions.cores.shared;
     let is_needed =
         !(transactions.global_lock.get().is_some() || transactions.is_ring() || OrderFault::NoGlobalLock.is_planted());
-    let Some(sequencer) = shared.services.sequencer.get().filter(|_| is_needed) else { return true };
+    let Some(sequencer) = shared.services.multi_core.sequencer.get().filter(|_| is_needed) else { return true };
     let is_busy = || (0..shared.cores.len() as u16).any(|core| shared.services.scripts.runs.is_busy(core));
     if is_busy() {
         return false;

@@ -202,7 +202,8 @@ pub(super) fn borrow(
 /// blocked client's command does not wait: a batch may be waiting for it, and its move is synced in two steps.
 fn await_epochs(transactions: &Transactions, precedence: Precedence) {
     let Transactions { cores, persistence, .. } = transactions;
-    let Some(sequencer) = cores.shared.services.sequencer.get().filter(|_| persistence.fsync() == Fsync::Always) else {
+    let Some(sequencer) = cores.shared.services.multi_core.sequencer.get().filter(|_| persistence.fsync() == Fsync::Always)
+    else {
         return;
     };
     while !sequencer.admit_spanning(cores.shared.clock.at()) && precedence == Precedence::Newcomer {
@@ -226,7 +227,7 @@ pub(super) fn busy() -> Vec<u8> {
 /// their waiters before the request ends, which may borrow them several times.
 fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) {
     transactions.waiters().claim(keys.keys());
-    let Some(sequencer) = transactions.cores.shared.services.sequencer.get() else { return };
+    let Some(sequencer) = transactions.cores.shared.services.multi_core.sequencer.get() else { return };
     sequencer.claim(keys.keys().map(KeyName::routing_hash));
     // A batch may be waiting for this very client to be served. But no move may straddle a task of the sequencer.
     let may_overtake = !sequencer.has_tasks() || keys.values().min() == keys.values().max();
@@ -354,7 +355,7 @@ pub(super) fn give_back(
         None => return_keys(transactions, keys, &mut images, notes),
     };
     let shared = &transactions.cores.shared;
-    shared.services.sequencer.get().into_iter().for_each(|sequencer| sequencer.release(&shared.cores));
+    shared.services.multi_core.sequencer.get().into_iter().for_each(|sequencer| sequencer.release(&shared.cores));
     is_whole
 }
 

@@ -92,7 +92,7 @@ pub(in crate::node) fn start_with(
     persistence: Persistence,
 ) -> Result<Arc<CrossNode>, StartError> {
     let cross_node = Arc::new(CrossNode { is_disabled: options.cross_node_disabled, ..CrossNode::default() });
-    _ = cores.shared.services.cross_node.set(cross_node.clone());
+    _ = cores.shared.services.multi_core.cross_node.set(cross_node.clone());
     let random = Random(ahash::RandomState::new().hash_one(0));
     let mut transactions = Transactions {
         cores,
@@ -214,7 +214,7 @@ impl Transactions {
 
     /// Locks the table of blocked clients. The lock must end before anything waits for a core.
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.cores.shared.services.waiters()
+        self.cores.shared.services.blocked.waiters()
     }
 
     /// See `Images::saves_deletes`.
@@ -254,7 +254,7 @@ impl Transactions {
             OwnedTogether::Unwatch => {
                 watches::end(self, client.reader(), |_, _| {});
                 if ticket.slot == GONE {
-                    return self.cores.shared.services.watches.finish_ending(core);
+                    return self.cores.shared.services.multi_core.watches.finish_ending(core);
                 }
                 OK.to_vec()
             }
@@ -262,7 +262,7 @@ impl Transactions {
             OwnedTogether::Unblock { client, is_error } => {
                 let is_found = blocking::unblock(self, client, is_error);
                 if ticket == Ticket::NOBODY {
-                    self.cores.shared.services.withdrawals_count.fetch_sub(1, Relaxed);
+                    self.cores.shared.services.blocked.withdrawals_count.fetch_sub(1, Relaxed);
                 }
                 if let Some(ordered) =
                     self.cores.shared.services.ordered.get().filter(|_| !is_found && ticket != Ticket::NOBODY)

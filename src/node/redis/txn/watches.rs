@@ -22,7 +22,7 @@ pub(super) fn end<T>(
     client: Reader,
     conclude: impl FnOnce(&mut Transactions, Option<&[(KeyName, u64)]>) -> T,
 ) -> T {
-    let watch = transactions.cores.shared.services.watches.take(client);
+    let watch = transactions.cores.shared.services.multi_core.watches.take(client);
     let versions: Vec<_> = watch.keys.iter().map(|(key, seen)| (key.clone(), seen.version)).collect();
     transactions.absent_watched = absent(watch.keys.into_iter());
     let result = conclude(transactions, (!watch.is_refused).then_some(&versions));
@@ -69,21 +69,21 @@ fn stop_counting(transactions: &Transactions, absent: &[(KeyName, Seen)]) {
 
 /// Adds keys to the watch of a connection, and returns the reply. A key that is watched twice keeps its first version.
 pub(super) fn add(transactions: &mut Transactions, client: Reader, mut keys: Vec<KeyName>) -> &'static [u8] {
-    let watches = &transactions.cores.shared.services.watches;
+    let watches = &transactions.cores.shared.services.multi_core.watches;
     let mut watch = watches.take(client);
     let is_admitted = watches.admit(&mut watch, &mut keys);
     if is_admitted {
         look(transactions, &mut watch, keys);
     }
-    transactions.cores.shared.services.watches.put(client, watch);
+    transactions.cores.shared.services.multi_core.watches.put(client, watch);
     if is_admitted { OK } else { REFUSED }
 }
 
 /// Updates the watches after `SWAPDB`, while all clients are paused. A watched key counts as changed, unless it is absent from both
 /// databases.
 pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) {
-    for client in transactions.cores.shared.services.watches.clients() {
-        let mut watch = transactions.cores.shared.services.watches.take(client);
+    for client in transactions.cores.shared.services.multi_core.watches.clients() {
+        let mut watch = transactions.cores.shared.services.multi_core.watches.take(client);
         let moved: Vec<_> = watch.keys.extract_if(|key, _| swapped(key.database, places) != key.database).collect();
         let keys: Vec<KeyName> =
             moved.iter().map(|(key, _)| KeyName { database: swapped(key.database, places), ..key.clone() }).collect();
@@ -97,7 +97,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
                 seen.version = u64::MAX;
             }
         }
-        transactions.cores.shared.services.watches.put(client, watch);
+        transactions.cores.shared.services.multi_core.watches.put(client, watch);
     }
 }
 

@@ -337,7 +337,7 @@ impl Members {
             Notice::Turned { tag, is_up } => {
                 if let Some(record) = named(self, tag) {
                     log::info!("gossip: {} is {}", record.id, if is_up { "there" } else { "down" });
-                    self.cores.shared.services.outages.handle_gossip(&record.id, is_up);
+                    self.cores.shared.services.ring.outages.handle_gossip(&record.id, is_up);
                 }
             }
             Notice::Double(place) => log::error!(
@@ -428,7 +428,7 @@ impl Members {
         let table = &self.begin.table;
         change_log::append(&mut self.log, before, table);
         // One change late: the cores call a removed node until they have the new view.
-        let outages = &self.cores.shared.services.outages;
+        let outages = &self.cores.shared.services.ring.outages;
         outages.retain(|id| before.get(id.as_str()).is_some_and(|record| !record.state.is_terminal()));
         if let Some(gossip) = &self.gossip {
             table
@@ -583,7 +583,7 @@ impl Members {
     /// Does the periodic work.
     fn look(&mut self) {
         let at = self.cores.shared.clock.at();
-        self.cores.shared.services.set_may_have_other_ring(self.may_have_other_ring());
+        self.cores.shared.services.ring.set_may_have_other_ring(self.may_have_other_ring());
         self.end_after_leave(at);
         let has_company = self.gossip.as_ref().is_some_and(|gossip| gossip.has_company());
         let pause_ms = if has_company { COMPARE_MS } else { COMPARE_ALONE_MS };

@@ -24,7 +24,7 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
     members.gone_looked_at = at;
     remove_fronts(members, &gossip, at);
     // Only members judge conflicts, and the absent node may be writing on its side of a split.
-    let keeps_losers = members.cores.shared.services.conflicts.keeps_any();
+    let keeps_losers = members.cores.shared.services.ring.conflicts.keeps_any();
     if keeps_losers || members.others().all(|record| record.is_front || gossip.gone_ms(&record.id).is_none()) {
         return members.away_since.clear();
     }

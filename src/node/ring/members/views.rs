@@ -14,7 +14,7 @@ use crate::routing::ShardId;
 /// Gives the cores the view of the table, if it is another one.
 pub(super) fn publish(members: &mut Members) {
     let services = &members.cores.shared.services;
-    if !services.is_embedded {
+    if !services.embedding.is_embedded {
         preflight::allow_links(members.begin.options.cores, services.clients.most(), members.others().count());
     }
     let Some(view) = &members.view else { return begin_ring(members) };
@@ -58,7 +58,7 @@ fn begin_ring(members: &mut Members) {
         shard.engine.replicate(replication);
         // From the ring of one: what is here is for the others, too.
         let mut cluster = Cluster::new(alone.clone(), ShardId(shard.id.0), options.clone());
-        cluster.share_conflicts(core.context.mesh.shared.services.conflicts.clone());
+        cluster.share_conflicts(core.context.mesh.shared.services.ring.conflicts.clone());
         ring_options.configure(&mut cluster);
         shard.cluster = Some(Box::new(cluster));
         if let Some(mut turn) = core.context.turn() {

@@ -93,7 +93,7 @@ impl Standing {
         let waits_for = waits_for(cores, published, scope);
         let settled = waits_for.is_empty();
         if settled {
-            cores.shared.services.set_filled();
+            cores.shared.services.ring.set_filled();
         }
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
         let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));

@@ -391,7 +391,7 @@ impl Peer {
                 turn.handle_link_up(link, &identity);
             }
             if let Some(member) = member_at(context, link).filter(|_| probation_cause(context, link).is_none()) {
-                context.mesh.shared.services.outages.handle_link_up(member);
+                context.mesh.shared.services.ring.outages.handle_link_up(member);
             }
             return Ok(());
         }
@@ -491,6 +491,7 @@ impl Peer {
                 .mesh
                 .shared
                 .services
+                .ring
                 .outages
                 .handle_link_error(member, LinkError { cause: Cause::Refused, sentence: why.into() });
         }
@@ -631,7 +632,7 @@ pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ring
 pub(in crate::runtime) fn log_probation(context: &Context, link: LinkId) {
     if let Some((member, symptom)) = member_at(context, link).zip(probation_cause(context, link)) {
         let error = LinkError { cause: Cause::Unfit(symptom), sentence: symptom.sentence().into() };
-        context.mesh.shared.services.outages.handle_link_error(member, error);
+        context.mesh.shared.services.ring.outages.handle_link_error(member, error);
     }
 }
 
@@ -642,7 +643,7 @@ fn probation_cause(context: &Context, link: LinkId) -> Option<Symptom> {
 /// Handles a link that failed to connect or was lost. Logs the outage, unless `quiet`.
 pub(in crate::runtime) fn lose_link(context: &mut Context, link: LinkId, why: &str, quiet: bool) {
     if let Some(member) = member_at(context, link).filter(|_| !quiet) {
-        context.mesh.shared.services.outages.handle_link_down(member, why);
+        context.mesh.shared.services.ring.outages.handle_link_down(member, why);
     }
     let Some(mut turn) = context.turn() else { return };
     let node = turn.cluster.links.link(link).node;

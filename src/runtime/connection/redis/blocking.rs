@@ -146,7 +146,7 @@ pub(in crate::runtime::connection) fn withdraw(client: &mut ClientState, context
     if let Some(KeyWait { ticket, .. }) = client.key_wait.take() {
         let ordered = context.mesh.shared.services.ordered.get().filter(|_| client.ordered.is_some());
         let client = (context.shard.id, ticket.connection, ticket.generation);
-        context.mesh.shared.services.withdrawals_count.fetch_add(1, Relaxed);
+        context.mesh.shared.services.blocked.withdrawals_count.fetch_add(1, Relaxed);
         context.tell_together(Ticket::NOBODY, OwnedTogether::Unblock { client, is_error: false });
         ordered.into_iter().for_each(|ordered| {
             crate::runtime::connection::ordered::unblock(ordered, (client.0, Ticket::NOBODY), client, false)

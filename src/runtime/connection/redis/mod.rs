@@ -124,7 +124,7 @@ pub(super) fn execute(
 #[inline(always)]
 pub(super) fn may_reach_other_keys(command: &Command<'_>, context: &Context) -> bool {
     matches!(&command.verb, Verb::Call(call) if call.writes
-        && context.mesh.shared.services.waiter_sources.may_contain(command.key.hash)
+        && context.mesh.shared.services.blocked.sources.may_contain(command.key.hash)
         && !(call.has_more_keys || call.may_wait || call.number == Call::EXEC))
 }
 

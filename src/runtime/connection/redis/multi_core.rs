@@ -96,14 +96,14 @@ pub(in crate::runtime::connection) fn execute(
         }
         Err(Obstacle::Brief) => {
             let since = *client.input.starved_since.get_or_insert(context.at);
-            if !context.mesh.shared.services.retries.must_end(since, context.at) {
+            if !context.mesh.shared.services.multi_core.retries.must_end(since, context.at) {
                 return Some(Outcome::Blocked);
             }
             None
         }
         Err(Obstacle::LongScript) if !context.mesh.shared.services.scripts.runs.has_busy() => return Some(Outcome::Blocked),
         Err(_) => {
-            context.mesh.shared.services.retries.note_thread_needed(context.at);
+            context.mesh.shared.services.multi_core.retries.note_thread_needed(context.at);
             None
         }
     };
@@ -127,13 +127,13 @@ fn attempt(
     }
     let reader: Reader = (context.shard.id, requester.id, requester.generation);
     let has_watch = !matches!(request, Request::Call { .. } | Request::Exec { watches: false, .. });
-    let watches = &context.mesh.shared.services.watches;
+    let watches = &context.mesh.shared.services.multi_core.watches;
     if has_watch && watches.has_ending(reader.0) {
         return Err(Obstacle::Brief);
     }
     let mut plan = Plan::new(request, footprint, context.protocol.registry, has_watch.then(|| watches.take(reader)), waiter);
     let done = plan.add_watch(situation, context).and_then(|()| run(&mut plan, requester.descriptor, context, ran));
-    plan.watch.into_iter().for_each(|watch| context.mesh.shared.services.watches.put(reader, watch));
+    plan.watch.into_iter().for_each(|watch| context.mesh.shared.services.multi_core.watches.put(reader, watch));
     done
 }
 
@@ -166,7 +166,7 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
             return Err(Obstacle::Brief);
         }
         plan.check_keys(locks, &index_of)?;
-        let done = plan.execute(locks, &index_of, origin, &services.watches, ran);
+        let done = plan.execute(locks, &index_of, origin, &services.multi_core.watches, ran);
         let effect = match ran.wait {
             Some(wait) => plan.park(wait, locks, &index_of, origin, services, ran).ok_or(Obstacle::Lasting)?,
             None => done.map(|()| Effect::Executed)?,
@@ -334,7 +334,7 @@ impl<'a> Plan<'a> {
         batch.push(call, words);
         batch::put_timeout(call, wait.null_array, &mut nothing);
         let mut command = Some(Blocking::new(self.registry, batch)).filter(|command| !command.is_foreign())?;
-        let mut waiters = services.current_waiters()?;
+        let mut waiters = services.blocked.current_waiters()?;
         let mut run = |command: Batch| {
             let mut engines = LockedRun::new(locks, index_of, origin);
             batch::calls(&command.bytes).for_each(|(call, words)| _ = engines.call(call, words, ran));
@@ -348,7 +348,7 @@ impl<'a> Plan<'a> {
         let wakes_thread = waiters.shorten_sleep(&waiter);
         waiter.keys.iter().for_each(|key| locks.get(index_of(&key.name, key.database)).start_awaiting(key.hash()));
         waiters.insert(waiter, |_| {});
-        services.count_waiters(&waiters);
+        services.blocked.count_waiters(&waiters);
         Some(Effect::Parked { wakes_thread })
     }
 

@@ -74,12 +74,12 @@ impl Redirects {
     /// Whether the connection's requests need no verdict.
     #[inline]
     pub fn is_cleared(&self, context: &Context) -> bool {
-        self.cleared == context.mesh.shared.services.slots.generation()
+        self.cleared == context.mesh.shared.services.ring.slots.generation()
     }
 
     /// Begins or continues an examination if one is due, and returns whether it is. `may_follow` is false for other protocols.
     pub fn is_examined(&mut self, may_follow: bool, context: &Context) -> bool {
-        let published = &context.mesh.shared.services.slots;
+        let published = &context.mesh.shared.services.ring.slots;
         let generation = published.generation();
         if self.cleared == generation {
             return false;
@@ -101,7 +101,7 @@ impl Redirects {
 
     /// Notes that the client has asked for the slots.
     pub fn note_question(&mut self, context: &Context) {
-        let Some(map) = context.mesh.shared.services.slots.map() else { return };
+        let Some(map) = context.mesh.shared.services.ring.slots.map() else { return };
         let client = self.client.get_or_insert_default();
         (client.standing, client.known) = (Standing::Following, Some(map));
     }

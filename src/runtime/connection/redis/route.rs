@@ -219,8 +219,9 @@ impl Footprint {
     #[inline]
     fn add_woken(&mut self, routing_hash: u64, context: &Context) {
         let services = &context.mesh.shared.services;
-        if services.waiter_sources.may_contain(routing_hash) {
-            self.cores = self.cores.union(services.waiters().other_keys.cores_reached(routing_hash, &context.shard.routes));
+        if services.blocked.sources.may_contain(routing_hash) {
+            self.cores =
+                self.cores.union(services.blocked.waiters().other_keys.cores_reached(routing_hash, &context.shard.routes));
         }
     }
 
@@ -240,7 +241,7 @@ impl Situation {
     fn of(requester: &Requester<'_>, framing: &Framing<'_>, context: &Context) -> Self {
         let lockable = match () {
             () if context.shard.cluster.is_some() || !context.shard.engine.may_be_offered() => Lockable::None,
-            () if context.mesh.access.borrows() && context.mesh.shared.services.has_event_loop() => Lockable::All,
+            () if context.mesh.access.borrows() && context.mesh.shared.services.event_loops.are_running() => Lockable::All,
             () => Lockable::Own,
         };
         let is_observed = !matches!(framing.head, Head::Resp(_)) || requester.identity.tracking.is_some() || monitor::is_on();

@@ -32,7 +32,7 @@ pub(in crate::runtime) struct FlashIo {
 impl FlashIo {
     /// Gives a shard the node's tier. Returns `None` if there is none.
     pub(in crate::runtime) fn begin(shard: &mut Shard, shared: &Shared) -> Option<Box<Self>> {
-        let tier = shared.services.flash.get()?;
+        let tier = shared.services.storage.flash.get()?;
         let timed = Arc::new(TimedFiles::new(tier.files.clone(), shard.id));
         shard.engine.use_flash(tier.options, tier.regions.clone(), timed.clone());
         #[cfg(feature = "planted_faults")]

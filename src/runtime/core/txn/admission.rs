@@ -61,7 +61,8 @@ pub(super) enum Form {
 impl Job {
     /// The error is a request for the thread.
     pub fn admit(request: ControlRequest, context: &Context) -> Result<Self, Box<ControlRequest>> {
-        let Some(cross_node) = context.mesh.shared.services.cross_node.get().filter(|_| !monitor::is_on()).cloned() else {
+        let Some(cross_node) = context.mesh.shared.services.multi_core.cross_node.get().filter(|_| !monitor::is_on()).cloned()
+        else {
             return Err(Box::new(request));
         };
         let ((keys, watched, locked_hashes, awaited_hashes, waiter), began_ns) = (Default::default(), context.ns);
@@ -110,7 +111,7 @@ impl Job {
 
     /// The watched keys of the client. `None` if a `WATCH` was refused, began before the node had joined, or may be ending.
     fn read_watch(&self, context: &Context) -> Option<Vec<(KeyName, u64)>> {
-        let (watches, ControlRequest { core, ticket, .. }) = (&context.mesh.shared.services.watches, &self.request);
+        let (watches, ControlRequest { core, ticket, .. }) = (&context.mesh.shared.services.multi_core.watches, &self.request);
         let reader = (!watches.has_ending(*core)).then_some((*core, ticket.connection, ticket.generation))?;
         let watch = watches.take(reader);
         let is_plain =
@@ -148,7 +149,7 @@ impl Job {
             let key = Key::named(&key.name, key.database).filter(|key| !engine.key_has_upstream(key))?;
             hashes.push(key.whole_hash());
         }
-        let is_awaited = |hash: &u64| engine.awaits(*hash) || services.keys_of_waiters.may_contain(*hash);
+        let is_awaited = |hash: &u64| engine.awaits(*hash) || services.blocked.named_keys.may_contain(*hash);
         // A plain read of streams takes nothing from other clients.
         if !matches!(self.form, Form::Read)
             || self.batch().is_some_and(|batch| batch::calls(&batch.bytes).any(|(call, _)| call.writes))

@@ -129,7 +129,7 @@ impl Core {
         self.jobs.yielded_count += 1;
         let (number, hashes) = (self.jobs.yielded_count, std::mem::take(&mut job.awaited_hashes));
         self.jobs.yielding.insert(number, job);
-        self.shared().services.waiters().yielding.push(Yielding { core: self.id(), number, hashes });
+        self.shared().services.blocked.waiters().yielding.push(Yielding { core: self.id(), number, hashes });
         self.show_table_to_thread();
     }
 
@@ -276,7 +276,7 @@ impl Core {
             }
         };
         if job.ends_watch() {
-            self.shared().services.watches.take(self.reader_of(ticket));
+            self.shared().services.multi_core.watches.take(self.reader_of(ticket));
         }
         if let Some(ForWaiter { result, .. }) = &job.waiter {
             _ = result.send(Attempted::Ran(Outcome::Answered(answer.bytes)));
@@ -296,7 +296,7 @@ impl Core {
         if !matches!(job.form, Form::Watch) || self.connection_of(reader).is_none() {
             return OK;
         }
-        let watches = &self.shared().services.watches;
+        let watches = &self.shared().services.multi_core.watches;
         let (mut watch, mut new) = (watches.take(reader), job.keys.clone());
         let is_admitted = watches.admit(&mut watch, &mut new);
         for (key, version) in job.keys.iter().zip(versions).filter(|_| is_admitted) {
@@ -310,7 +310,7 @@ impl Core {
     fn park(&mut self, ticket: Ticket, command: Blocking, timeout_ms: Option<u64>, nothing: Vec<u8>) {
         let client = Client { core: self.id(), ticket };
         if blocking::is_there(self, ticket) {
-            self.shared().services.waiters().newcomers.push(Waiter::new(client, command, timeout_ms, nothing));
+            self.shared().services.blocked.waiters().newcomers.push(Waiter::new(client, command, timeout_ms, nothing));
             self.show_table_to_thread();
         }
     }

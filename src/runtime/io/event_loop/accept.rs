@@ -128,7 +128,7 @@ impl Pump {
 
     /// The core on whose CPU the kernel handles a connection's packets (`SO_INCOMING_CPU`), so that they are in its cache already.
     fn core_of_packets(&self, fd: &OwnedFd, peer: SocketAddr) -> Option<ShardId> {
-        let cpus = self.core.shared().services.cpus.get().filter(|cpus| cpus.len() > 1 && cpus[0].is_some())?;
+        let cpus = self.core.shared().services.event_loops.cpus.get().filter(|cpus| cpus.len() > 1 && cpus[0].is_some())?;
         let incoming_cpu = SockRef::from(fd).cpu_affinity().ok()?;
         steering::core_of_packets(cpus, incoming_cpu, Ends { local: listener::local_address(fd)?, peer })
     }

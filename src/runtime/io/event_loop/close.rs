@@ -102,7 +102,7 @@ impl Pump {
     pub(super) fn sweep(&mut self) {
         let second = self.core.context.second();
         self.swept_s = second;
-        self.idle_timeout_s = self.core.shared().services.idle_timeout_s(self.idle_timeout_s);
+        self.idle_timeout_s = self.core.shared().services.event_loops.idle_timeout_s(self.idle_timeout_s);
         self.review_long_answers();
         self.accept_for_others();
         if self.core.shared().services.settings.limits_output() {

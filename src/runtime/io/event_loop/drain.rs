@@ -64,7 +64,7 @@ impl Pump {
         }
         let at = self.core.context.at;
         let drain = self.drain.get_or_insert_with(|| {
-            if self.core.shared().services.are_listeners_passed_on() {
+            if self.core.shared().services.event_loops.are_listeners_passed_on() {
                 return Drain { stage: Stage::ShutDown, ..Drain::new(at) };
             }
             self.listeners.iter().for_each(|listener| listener.ignore_newcomers());

@@ -224,11 +224,11 @@ impl Pump {
     ) -> io::Result<Self> {
         core.context.shard.engine.defer_long_answers();
         let doorbell = Doorbell::new()?;
-        core.shared().services.keep_doorbell(&doorbell);
+        core.shared().services.event_loops.keep_doorbell(&doorbell);
         let state = core.context.mesh.own_state();
         let driver =
             if backend.is_on_epoll() { Driver::on_epoll(&doorbell, state) } else { Driver::on_uring(&doorbell, state) }?;
-        core.shared().services.backend.get_or_init(|| backend);
+        core.shared().services.event_loops.backend.get_or_init(|| backend);
         let mut pump = Self {
             scheduling: Scheduling::new(core.shared(), core.id()),
             wait_signal: core.context.mesh.wait_signal(),

@@ -31,8 +31,9 @@ impl Scheduling {
     /// Creates the state for the calling thread. The policy is left alone on a node with one core, in an embedded node, and if
     /// the operator has chosen a policy.
     pub fn new(shared: &Shared, core: ShardId) -> Self {
-        let cpu = shared.services.cpus.get().map(|cpus| cpus[usize::from(core.0)]);
-        let is_ours = shared.cores.len() > 1 && cpu.is_some() && !shared.services.is_embedded && sys::has_default_policy();
+        let cpu = shared.services.event_loops.cpus.get().map(|cpus| cpus[usize::from(core.0)]);
+        let is_ours =
+            shared.cores.len() > 1 && cpu.is_some() && !shared.services.embedding.is_embedded && sys::has_default_policy();
         let cpus_count = || std::thread::available_parallelism().map_or(1, usize::from);
         let is_pinned = cpu.flatten().is_some();
         Self {

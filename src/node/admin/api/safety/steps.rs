@@ -35,7 +35,7 @@ pub(super) fn of(facts: &Facts, survey: &Survey) -> Vec<Step> {
     let unreachable = survey.owners().filter(|member| member.is_unreachable());
     let mut steps: Vec<Step> = unreachable.map(|member| of_unreachable(facts, survey, member)).collect();
     for member in &survey.members {
-        let text = match facts.shared.services.outages.error_of(&member.node.entry.id) {
+        let text = match facts.shared.services.ring.outages.error_of(&member.node.entry.id) {
             Some(error) => Some(format!("{} counts as down: {}.", member.id(), error.sentence.trim_end_matches('.'))),
             None if member.is_unreachable() => None,
             None => of_reachable(survey, member),
@@ -91,7 +91,7 @@ fn removal_in_s(facts: &Facts, survey: &Survey, member: &Member) -> Result<u64, 
     let obstacles = [
         (!facts.published.has_table(), "its members are a fixed list"),
         (after_s == 0, "--removal_after is 0"),
-        (facts.shared.services.conflicts.keeps_any(), "--conflicts keep waits for its writes"),
+        (facts.shared.services.ring.conflicts.keeps_any(), "--conflicts keep waits for its writes"),
         (view.ring.redundancy() < 2, "its items have no other replica"),
         (survey.owners().count() < 3, "that needs three nodes"),
         (2 * reachable_count <= survey.owners().count(), "no majority of the nodes is reachable"),

@@ -183,7 +183,7 @@ impl PortKind {
         match called.map(|called| called.port()) {
             port @ Some(_) if port == tls_port(shared) => Self::Tls,
             port @ Some(_) if port == options.redis_port => Self::Redis,
-            port @ Some(_) if port == shared.services.sentinel_port() => Self::Sentinel,
+            port @ Some(_) if port == shared.services.sentinel.port() => Self::Sentinel,
             _ => Self::Main,
         }
     }

@@ -60,7 +60,7 @@ impl Watch {
 
     fn refresh(&self, seen: &mut Seen) {
         let (options, shared) = (&self.options, &self.keyspace.cores.shared);
-        let (survey, published) = (Survey::new(options, shared, None, &self.run_id), &shared.services.slots);
+        let (survey, published) = (Survey::new(options, shared, None, &self.run_id), &shared.services.ring.slots);
         let Some(card) = Card::of(options, shared) else { return };
         let view = self.keyspace.published.view().map(|view| view.id());
         let members = survey.members(card.clone(), &self.keyspace, &self.cards, Request::ClusterCard, |_| CARD_AGE_MAX);

@@ -99,7 +99,7 @@ pub(super) fn set_protected(node: &mut NodeState, value: &str) {
 
 pub(super) fn set_clients_max(node: &mut NodeState, value: &str) -> Result<(), String> {
     let (cores, most) = (node.options.cores, value.parse().unwrap_or(1));
-    if !node.cores.shared.services.is_embedded {
+    if !node.cores.shared.services.embedding.is_embedded {
         preflight::raise_files(cores, most)?;
         node.ring.view().inspect(|view| preflight::allow_links(cores, most, view.others().count()));
     }
@@ -129,7 +129,7 @@ pub(super) fn set_slow_threshold(node: &mut NodeState, value: &str) {
 
 pub(super) fn set_timeout(node: &mut NodeState, value: &str) {
     node.options.idle_timeout_s = value.parse().unwrap_or(0);
-    node.cores.shared.services.set_idle_timeout_s(node.options.idle_timeout_s);
+    node.cores.shared.services.event_loops.set_idle_timeout_s(node.options.idle_timeout_s);
 }
 
 pub(super) fn track_at_most(node: &mut NodeState, value: &str) {

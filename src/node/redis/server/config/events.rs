@@ -63,8 +63,8 @@ fn apply(cores: &Cores, new: StampedClasses) {
     }
     let listens = classes.contains(&b'K') || classes.contains(&b'E');
     let reaps = listens && classes.contains(&b'x');
-    services.wants_events.store(listens, Relaxed);
-    services.wants_new_keys.store(listens && classes.contains(&b'n'), Relaxed);
+    services.keyspace_events.are_on.store(listens, Relaxed);
+    services.keyspace_events.include_new_keys.store(listens && classes.contains(&b'n'), Relaxed);
     // The classes go first: `tell_all` then waits until they are queued, so no later event reaches the pub/sub thread before them.
     cores.tell_channels(ChannelRequest::Notify { classes: classes.clone() });
     cores.tell_all(move |core| {

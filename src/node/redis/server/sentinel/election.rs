@@ -55,7 +55,7 @@ impl Election {
         redis: &RedisState,
         seems_ready: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Result<Option<Arc<Self>>, StartError> {
-        let Some(sentinel) = redis.keyspace.cores.shared.services.sentinel.get() else { return Ok(None) };
+        let Some(sentinel) = redis.keyspace.cores.shared.services.sentinel.options.get() else { return Ok(None) };
         let election = Arc::new(Self {
             name: sentinel.name.clone(),
             options: Arc::new(options.clone()),
@@ -121,7 +121,7 @@ impl Election {
     /// Notes the time at which this node becomes ready, and forgets it when the node ceases to be.
     fn note_readiness(&self) {
         let (shared, published) = (&self.keyspace.cores.shared, &self.keyspace.published);
-        let since_ms = &shared.services.ready_since_ms;
+        let since_ms = &shared.services.sentinel.ready_since_ms;
         if !readiness::ask_filled(shared, published) || !(self.seems_ready.0)() {
             since_ms.store(0, Release);
         } else if since_ms.load(Acquire) == 0 && published.check_refusals().is_empty() {
@@ -133,8 +133,8 @@ impl Election {
 /// This node's card for other sentinels; `None` without `--redis_sentinel`.
 pub(in crate::node) fn card(options: &Options, shared: &Shared, seems_ready: bool) -> Option<Card> {
     let services = &shared.services;
-    let sentinel = services.sentinel.get()?;
-    let since_ms = services.ready_since_ms.load(Acquire);
+    let sentinel = services.sentinel.options.get()?;
+    let since_ms = services.sentinel.ready_since_ms.load(Acquire);
     let ready_since_ms = (since_ms != 0 && seems_ready).then_some(since_ms);
     let candidacy = Candidacy { name: sentinel.name.clone(), port: sentinel.port, ready_since_ms };
     Some(Card::of_ports(options, shared, Some(candidacy)))

@@ -99,7 +99,7 @@ pub(super) fn serve_woken(transactions: &mut Transactions) {
 /// Does the work that cores have left in the table. Takes all waiters over once the node is in a ring.
 pub(super) fn follow_cores(transactions: &mut Transactions) {
     let joins = !transactions.has_joined && transactions.is_ring();
-    let mut waiters = transactions.cores.shared.services.waiters();
+    let mut waiters = transactions.cores.shared.services.blocked.waiters();
     if joins {
         (transactions.has_joined, waiters.is_all_claimed) = (true, true);
         transactions.active_keys.add(&waiters.keys());
@@ -135,7 +135,7 @@ pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batc
 fn try_first(transactions: &mut Transactions, client: Client, mut command: Blocking) {
     // Moves and group reads cannot be undone, and other nodes would see any write before its undo: check the client first.
     // The same holds if it may have gone while this request was queued: an element may have been pushed since.
-    let may_have_gone = transactions.cores.shared.services.withdrawals_count.load(Relaxed) > 0;
+    let may_have_gone = transactions.cores.shared.services.blocked.withdrawals_count.load(Relaxed) > 0;
     let is_visible = transactions.is_ring() && !is_checked_by_holder(transactions, &command);
     if (command.is_final() || is_visible || may_have_gone) && !is_there(transactions, client) {
         return;
@@ -345,10 +345,10 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
 /// Adds a waiter. Returns the keys that had none before.
 fn insert(transactions: &mut Transactions, waiter: Waiter) -> Vec<KeyName> {
     let services = &transactions.cores.shared.services;
-    let mut waiters = services.waiters();
+    let mut waiters = services.blocked.waiters();
     let mut keys = Vec::new();
     waiters.insert(waiter, |key| keys.push(key.clone()));
-    services.count_waiters(&waiters);
+    services.blocked.count_waiters(&waiters);
     drop(waiters);
     if transactions.is_ring() {
         transactions.active_keys.add(&keys);
@@ -363,9 +363,9 @@ pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Wait
 /// Removes a waiter. `reply` runs when `INFO` no longer counts it, and before the cores stop awaiting its keys.
 fn finish(transactions: &mut Transactions, turn: Turn, reply: impl FnOnce(&mut Transactions)) -> Option<Waiter> {
     let services = &transactions.cores.shared.services;
-    let mut waiters = services.waiters();
+    let mut waiters = services.blocked.waiters();
     let (waiter, keys) = waiters.remove(turn)?;
-    services.count_waiters(&waiters);
+    services.blocked.count_waiters(&waiters);
     drop(waiters);
     transactions.active_keys.remove(&keys);
     reply(transactions);
@@ -380,7 +380,7 @@ fn start_awaiting(transactions: &Transactions, keys: &[KeyName]) {
 /// A core may have added a waiter by the time that an engine gets this order.
 fn stop_awaiting(transactions: &Transactions, keys: &[KeyName]) {
     tell_engines(transactions, keys, |engine, hash, services| {
-        if !services.waiters().awaits_hash(hash) {
+        if !services.blocked.waiters().awaits_hash(hash) {
             engine.stop_awaiting(hash);
         }
     });

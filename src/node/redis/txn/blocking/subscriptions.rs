@@ -42,7 +42,7 @@ impl ActiveKeys {
 /// Begins a round, and returns the keys to poll. The poll must follow at once, because a subscription reports only later changes.
 pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
     let (active, rounds, mut idle) = (&mut transactions.active_keys.0, &transactions.rounds, Vec::new());
-    let waiters = transactions.cores.shared.services.waiters();
+    let waiters = transactions.cores.shared.services.blocked.waiters();
     let due = active.keys().filter(|key| !rounds.is_running(key)).cloned().collect();
     active.retain(|key, rounds_count| {
         if rounds.is_running(key) {

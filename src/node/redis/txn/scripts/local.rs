@@ -119,7 +119,7 @@ pub fn execute(
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let Shared { clock, services, .. } = &*transactions.cores.shared;
-    let (start, start_ms) = (clock.now(), &services.script_start_ms);
+    let (start, start_ms) = (clock.now(), &services.multi_core.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
     let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, disks, start, lesson, reads };
@@ -151,7 +151,8 @@ fn written_cores(transactions: &Transactions, batch: &Batch, keys: &BTreeMap<Key
 fn await_disks(transactions: &Transactions, cores: &BTreeSet<usize>, precedence: Precedence) -> Result<(), Fault> {
     let (services, mut retries) = (&transactions.cores.shared.services, local::Retries::new());
     // A question would wait for a core's long script, so only the cores that report a hindrance get one.
-    let is_hindered = |core: u16| services.sequencer.get().is_some_and(|sequencer| !sequencer.takes_writes(ShardId(core)));
+    let is_hindered =
+        |core: u16| services.multi_core.sequencer.get().is_some_and(|sequencer| !sequencer.takes_writes(ShardId(core)));
     let is_asked = |core: u16| is_hindered(core) && !services.scripts.runs.is_busy(core);
     loop {
         let asked: Vec<_> = cores.iter().filter(|&&core| is_asked(core as u16)).map(|&core| (core, ())).collect();

@@ -92,7 +92,7 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
             (has_room && context.mesh.sequencer.takes_writes(context.shard.routes.core_of(key.hash))).then_some(())?;
         }
         // A blocked client would see the commands one by one.
-        (!context.mesh.shared.services.keys_of_waiters.may_contain(key_hash)).then_some(())?;
+        (!context.mesh.shared.services.blocked.named_keys.may_contain(key_hash)).then_some(())?;
         let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
         parts.try_push(Part { key, key_hash, role, set }).ok()?;
     }
