@@ -272,11 +272,7 @@ impl ControlPlane {
             memory: memory.clone(),
             options: reported(options.clone(), admin.as_ref().is_some_and(admin::Prepared::has_admin_port)),
             published: published.clone(),
-            io: if cores.shared.services.event_loops.backend() == Backend::Streams {
-                IoBackend::Streams
-            } else {
-                IoBackend::Pump
-            },
+            io: reported_io(cores.shared.services.event_loops.backend()),
             findings,
             started: cores.shared.clock.now(),
         });
@@ -299,6 +295,11 @@ impl ControlPlane {
         let endings = published.clone();
         node.handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))
     }
+}
+
+/// The public `IoBackend` has no variant for epoll.
+fn reported_io(backend: Backend) -> IoBackend {
+    if backend == Backend::Streams { IoBackend::Streams } else { IoBackend::Pump }
 }
 
 /// Applies a node's settings to its process, unless that belongs to another program.

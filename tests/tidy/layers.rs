@@ -23,10 +23,8 @@ const UPWARD: &[Exception] = &[
     // So a socket that changes threads is a `Handover`.
     Exception { file: "tls/mod.rs", imports: &["mesh::record::Handover"] },
     // `Shared`, `CoreState` and `Context` have only public fields and cannot grow. `Services`, `Board` and `Mesh` hold their new state.
-    Exception {
-        file: "shared/services.rs",
-        imports: &["mesh::Crossing", "mesh::Offers", "ordered::Ordered", "sequencer::Sequencer"],
-    },
+    Exception { file: "shared/services.rs", imports: &["ordered::Ordered"] },
+    Exception { file: "shared/features.rs", imports: &["mesh::Crossing", "mesh::Offers", "sequencer::Sequencer"] },
     Exception { file: "shared/stats.rs", imports: &["core::upstream_writes::Post"] },
     Exception { file: "mesh/mod.rs", imports: &["sequencer::Endpoint", "sequencer::Sequencer"] },
     // Connections use that state.
