@@ -22,7 +22,7 @@
 use crate::call::{Deadline, Kind};
 use crate::command::Command;
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Encoding, Key, KeyBuffer, database_of};
 use crate::time::Monotonic;
 use crate::upstream::Rules;
 
@@ -212,7 +212,12 @@ impl Engine {
     /// Whether a client's key has an upstream.
     #[inline(always)]
     pub(crate) fn key_has_upstream(&self, key: &Key<'_>) -> bool {
-        self.has_upstreams() && self.has_upstream(key.stored(&mut KeyBuffer::new()).bytes)
+        // `Key::stored` would put a buffer of 2 KB into the frame of every caller.
+        #[cold]
+        fn has_rule(engine: &Engine, key: &Key<'_>) -> bool {
+            key.decode(&mut KeyBuffer::new()).is_some_and(|key| engine.has_upstream(key.bytes))
+        }
+        self.has_upstreams() && if key.encoding == Encoding::Plain { self.has_upstream(key.bytes) } else { has_rule(self, key) }
     }
 
     /// Whether a command or a transaction may access a key that has an upstream.
