@@ -291,8 +291,7 @@ impl Keyspace {
             host.peers.founded |= u64::from(group.machine.is_open || group.floor > 0) << group.number;
         }
         let (now, is_mistaken) = ((host.now, host.at), host.has(Mistake::FollowerExpires));
-        host.memory.has_loans = groups.iter().any(|group| group.loan().is_some());
-        host.memory.tidy(|| groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
+        host.memory.tidy(&host.jobs, || groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
     }
 
     /// Ends a turn.

@@ -67,8 +67,7 @@ fn run(
     let (database, databases_count, word_bytes_max) = (keys.database(), keys.databases_count(), keys.value_bytes_max());
     let host = &RefCell::new(keys.host().ok_or(NO_HOST)?);
     let mut watch = Watch::new(&interpreter.scripts.runs, Some(host));
-    watch.patience_ms = host.borrow().patience_ms();
-    watch.restarts_after_timeout = watch.patience_ms.is_some() && host.borrow().restarts_after_timeout();
+    watch.timeout = host.borrow().timeout();
     let function = watch.during(|| interpreter.function(registry, request.source))?;
     // Only from here on: a script whose compilation is stopped counts as broken.
     watch.may_restart = host.borrow().may_restart();
@@ -104,7 +103,7 @@ fn run(
     if !matches!(watch.stop(), Some(Stop::ByHost)) {
         caller.report(&interpreter.scripts);
     }
-    if watch.patience_ms.is_some() {
+    if watch.timeout.is_some() {
         let is_out_of_memory = result.as_ref().is_err_and(|failure| failure.is_out_of_memory);
         host.borrow_mut().note_end(watch.spent_ms(), watch.stop().is_some() || is_out_of_memory);
     }
@@ -126,11 +125,11 @@ fn fail(watch: &Watch<'_>, sha: &Sha, failure: Failure, answer: &mut Answer<'_>)
     };
     let mut message = failure.message;
     if let Some(ending) = ending {
-        let has_written = watch.has_written() && watch.patience_ms.is_none();
+        let has_written = watch.has_written() && watch.timeout.is_none();
         watch.runs.note_ended(ending, sha, has_written);
         let why = match ending {
             Ending::Killed => "Script killed by user with SCRIPT KILL...",
-            Ending::OutOfTime if let Some(limit_ms) = watch.patience_ms => &format!(
+            Ending::OutOfTime if let Some(limit_ms) = watch.timeout.map(|timeout| timeout.ms) => &format!(
                 "Script ran longer than the {limit_ms} ms that ordered keys allow, and has changed nothing. Divide its work."
             ),
             Ending::OutOfTime => "Script ran longer than --script_seconds allows.",

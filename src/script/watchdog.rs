@@ -18,7 +18,7 @@ use std::sync::Arc;
 use mlua::ffi;
 
 use super::stack::Stack;
-use crate::call::scripts::{Ending, Host, Run, Runs};
+use crate::call::scripts::{Ending, Host, Run, Runs, Timeout};
 
 pub(super) struct Watch<'r> {
     pub runs: &'r Runs,
@@ -26,10 +26,8 @@ pub(super) struct Watch<'r> {
     host: Option<&'r dyn SharedHost>,
     /// The time of the first check.
     started_ms: Cell<Option<u64>>,
-    /// The host's timeout: see `Host::patience_ms`.
-    pub patience_ms: Option<u64>,
-    /// See `Host::restarts_after_timeout`.
-    pub restarts_after_timeout: bool,
+    /// See `Host::timeout`.
+    pub timeout: Option<Timeout>,
     /// See `Host::may_restart`.
     pub may_restart: bool,
     /// The end of the last `Host::pause`.
@@ -74,24 +72,9 @@ pub(super) enum Stop {
 
 impl<'r> Watch<'r> {
     pub fn new(runs: &'r Runs, host: Option<&'r dyn SharedHost>) -> Self {
-        let (started_ms, patience_ms, may_restart, resumed_ms, spent, first_cpu_ms, has_written, stop, run) =
-            Default::default();
+        let (started_ms, timeout, may_restart, resumed_ms, spent, first_cpu_ms, has_written, stop, run) = Default::default();
         let credit = Cell::new(CREDIT);
-        Self {
-            runs,
-            host,
-            started_ms,
-            patience_ms,
-            restarts_after_timeout: false,
-            may_restart,
-            resumed_ms,
-            spent,
-            first_cpu_ms,
-            credit,
-            has_written,
-            stop,
-            run,
-        }
+        Self { runs, host, started_ms, timeout, may_restart, resumed_ms, spent, first_cpu_ms, credit, has_written, stop, run }
     }
 
     /// Watches the Lua code that `work` runs. `work` must catch Lua's errors.
@@ -147,7 +130,7 @@ impl<'r> Watch<'r> {
             self.host.into_iter().for_each(SharedHost::pause);
             self.resumed_ms.set(Some(self.runs.now_ms()));
         }
-        if let Some(patience_ms) = self.patience_ms {
+        if let Some(timeout) = self.timeout {
             let (looked_ms, mut spent_ms) = self.spent.get();
             match looked_ms.map(|looked_ms| now_ms - looked_ms) {
                 None => self.first_cpu_ms.set(self.runs.cpu_ms()),
@@ -156,8 +139,8 @@ impl<'r> Watch<'r> {
                 Some(_) => spent_ms = (spent_ms + GAP_MS_MAX).max(self.runs.cpu_ms() - self.first_cpu_ms.get()),
             }
             self.spent.set((Some(now_ms), spent_ms));
-            if self.spent_ms() > patience_ms {
-                self.end(if self.restarts_after_timeout { Stop::ByHost } else { Stop::Ended(Ending::OutOfTime) });
+            if self.spent_ms() > timeout.ms {
+                self.end(if timeout.is_trial { Stop::ByHost } else { Stop::Ended(Ending::OutOfTime) });
             }
         }
     }

@@ -61,14 +61,9 @@ pub trait Host {
         Err(step.refusal_as_computed())
     }
 
-    /// The time that the script has, in milliseconds, if the host takes back the writes of a script that is broken off.
-    fn patience_ms(&self) -> Option<u64> {
+    /// The time that the script has, if the host takes back the writes of a script that is broken off.
+    fn timeout(&self) -> Option<Timeout> {
         None
-    }
-
-    /// Whether a script that exceeds that time runs again with more. It then ends with [`Fault::Busy`], and is not counted.
-    fn restarts_after_timeout(&self) -> bool {
-        false
     }
 
     /// The script is over, after so much of that time.
@@ -81,6 +76,14 @@ pub trait Host {
     fn admit(&mut self) -> Result<(), Fault> {
         Ok(())
     }
+}
+
+/// A limit on the time of scripts, and its consequence.
+#[derive(Clone, Copy)]
+pub struct Timeout {
+    pub ms: u64,
+    /// A script that exceeds it runs again with more time. It then ends with [`Fault::Busy`], and is not counted.
+    pub is_trial: bool,
 }
 
 /// One command of a script. Its arity is checked.

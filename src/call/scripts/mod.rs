@@ -20,11 +20,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::batch::{self, Batch};
 use super::movable::Movable;
 use super::pubsub::Subscribers;
 use super::users::Refusal;
-use super::words::with_words;
-use super::{Answer, Fault, Protocol, Registry, Spec};
+use super::{Fault, Registry, Spec};
 use crate::command::Call;
 
 mod host;
@@ -32,13 +32,15 @@ mod reach;
 mod runs;
 pub(crate) mod shebang;
 mod tally;
+mod texts;
 mod tokens;
 
 pub(crate) use crate::resp::errors::SCRIPT_BUSY as BUSY;
-pub(crate) use host::{Host, Step};
+pub(crate) use host::{Host, Step, Timeout};
 pub(crate) use reach::Reach;
 pub(crate) use runs::{Ending, Run, Runs};
 pub(crate) use tally::{Calls, Tally};
+pub(crate) use texts::{Texts, named_sha};
 
 /// The scripts of one node.
 #[derive(Default)]
@@ -137,32 +139,18 @@ impl Scripts {
         })
     }
 
-    /// The same request with the text in place of its SHA, for a node that may not know the script. `None` if it has the text already, or
-    /// the SHA is unknown.
-    pub(crate) fn with_text(&self, registry: &Registry, call: Call, words: &[u8]) -> Option<(Call, Vec<u8>)> {
-        with_words(words, call.is_line, |words| {
-            let request = Request::of(words).ok()?;
-            let Source::Sha(sha) = request.source else { return None };
-            let (script, name) = (self.find(sha)?, if request.is_read_only { "eval_ro" } else { "eval" });
-            let mut words = words.to_vec();
-            (words[0], words[1]) = (name.as_bytes(), &script.text);
-            let mut framed = Vec::new();
-            words.iter().for_each(|word| Answer::new(&mut framed, Protocol::Resp2).bulk(word));
-            Some((Call { number: registry.find(name)?, is_line: false, ..call }, framed))
-        })
+    /// The known scripts that these commands name by their SHA. Takes the lock only for a script that is new to this thread.
+    pub(crate) fn named_by<'a>(&self, registry: &Registry, calls: impl Iterator<Item = (Call, &'a [u8])>) -> Texts {
+        let mut texts = Texts::default();
+        for sha in calls.filter_map(|(call, words)| named_sha(registry, call, words)) {
+            _ = self.with(registry, Source::Sha(sha), |script| texts.add(script));
+        }
+        texts
     }
 
-    /// As `with_text`, for all scripts among these commands.
-    pub(crate) fn with_texts(&self, registry: &Registry, batch: &super::batch::Batch) -> super::batch::Batch {
-        let mut spelled = super::batch::Batch::default();
-        for (call, words) in super::batch::calls(&batch.bytes) {
-            let script = registry.spec(call.number).filter(|spec| is_script(spec));
-            match script.and_then(|_| self.with_text(registry, call, words)) {
-                Some((call, words)) => spelled.push(call, &words),
-                None => spelled.push(call, words),
-            }
-        }
-        spelled
+    /// The same commands for a node that may not know their scripts.
+    pub(crate) fn with_texts(&self, registry: &Registry, batch: &Batch) -> Batch {
+        self.named_by(registry, batch::calls(&batch.bytes)).put_into_batch(registry, batch::calls(&batch.bytes))
     }
 
     /// Shows a script to `look`, which must not ask for another. A text is known from now on.

@@ -28,6 +28,7 @@ use super::consensus::host::Host;
 use super::consensus::wire::{Message, Request};
 use super::places::groups_in;
 use super::state_machine::request::{self, Outcome, scripts};
+use crate::call::scripts::Texts;
 use crate::routing::{ShardId, Ticket};
 use crate::time::Monotonic;
 
@@ -126,8 +127,8 @@ struct Asked {
     purpose: Purpose,
     body: Box<[u8]>,
     is_hasty: bool,
-    /// The body names a script by a SHA whose text this node has.
-    can_add_texts: bool,
+    /// The scripts that the body names by their SHA, in case the leader lacks one.
+    texts: Texts,
     deadline: Monotonic,
     was_sent: bool,
     /// The length of the body as it was last sent.
@@ -137,7 +138,7 @@ struct Asked {
 impl Asked {
     fn new(client: Client, purpose: Purpose, body: Box<[u8]>, at: Monotonic) -> Self {
         let deadline = at + TIMEOUT_MS;
-        Self { client, purpose, body, is_hasty: false, can_add_texts: false, deadline, was_sent: false, sent_bytes: 0 }
+        Self { client, purpose, body, is_hasty: false, texts: Texts::default(), deadline, was_sent: false, sent_bytes: 0 }
     }
 }
 
@@ -149,8 +150,8 @@ impl Outstanding {
     }
 
     pub fn push(&mut self, group: &Group, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
-        let can_add_texts = scripts::can_add_texts(body, &group.machine.engine);
-        self.enqueue(group.number, Asked { is_hasty, can_add_texts, ..Asked::new(client, Purpose::Client, body.into(), at) });
+        let texts = scripts::texts_of(body, &group.machine.engine);
+        self.enqueue(group.number, Asked { is_hasty, texts, ..Asked::new(client, Purpose::Client, body.into(), at) });
     }
 
     fn enqueue(&mut self, group: u8, asked: Asked) {
@@ -313,9 +314,11 @@ impl Queue {
             && let Some(asked) = self.asked.get_mut(self.sent_count)
         {
             let number = floor + self.sent_count as u64;
-            let needs_texts = asked.can_add_texts && (number <= self.last_with_texts || !asks_for_texts);
-            let with_texts = needs_texts.then(|| scripts::with_texts(&asked.body, &group.machine.engine)).flatten();
-            let (body, can_add_texts) = (with_texts.as_deref().unwrap_or(&asked.body), asked.can_add_texts && !needs_texts);
+            let has_texts = !asked.texts.is_empty();
+            let needs_texts = has_texts && (number <= self.last_with_texts || !asks_for_texts);
+            let with_texts =
+                needs_texts.then(|| scripts::with_texts(&asked.body, &asked.texts, &group.machine.engine)).flatten();
+            let (body, can_add_texts) = (with_texts.as_deref().unwrap_or(&asked.body), has_texts && !needs_texts);
             let request =
                 Request { origin, number, floor, client: asked.client.tag(), is_hasty: asked.is_hasty, body, can_add_texts };
             asked.was_sent |= host.peers.send(leader, group.number, &Message::Request(request));

@@ -131,7 +131,7 @@ impl Replay {
             untidy_bytes += data.len();
             if untidy_bytes > TIDY_BYTES {
                 untidy_bytes = 0;
-                memory.tidy(|| {
+                memory.tidy(&Jobs::default(), || {
                     machine.maintain();
                     machine.live_bytes()
                 });

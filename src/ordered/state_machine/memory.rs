@@ -12,6 +12,7 @@ use crate::arena::Arena;
 use crate::engine::{Engine, Room};
 use crate::limits;
 use crate::ordered::GROUPS_COUNT;
+use crate::ordered::consensus::jobs::Jobs;
 
 pub(in crate::ordered) struct Memory {
     pub arena: Arc<Arena>,
@@ -23,14 +24,12 @@ pub(in crate::ordered) struct Memory {
     ticked_bytes: usize,
     /// Bytes by which the entries since the last tick are longer than their requests.
     amplified_bytes: usize,
-    /// An engine executes a request on another thread, so the limit must not fall.
-    pub has_loans: bool,
 }
 
 impl Memory {
     pub fn new(room_bytes: usize) -> std::io::Result<Self> {
         let arena = Arena::new(2 * room_bytes + OPEN_BYTES, ceiling_bytes(room_bytes), GROUPS_COUNT.into())?;
-        Ok(Self { arena, room_bytes, live_bytes: 0, ticked_bytes: 0, amplified_bytes: 0, has_loans: false })
+        Ok(Self { arena, room_bytes, live_bytes: 0, ticked_bytes: 0, amplified_bytes: 0 })
     }
 
     pub fn is_full(&self) -> bool {
@@ -79,9 +78,10 @@ impl Memory {
         }
     }
 
-    /// Runs the engines' maintenance under the lower limit. `tidy` returns their live bytes.
-    pub fn tidy(&mut self, tidy: impl FnOnce() -> usize) {
-        let least_bytes = if self.has_loans { self.arena.limit_bytes() } else { 0 };
+    /// Runs the engines' maintenance under the lower limit. `tidy` returns their live bytes. The limit does not fall while
+    /// `jobs` has a long request, whose engine is on another thread.
+    pub fn tidy(&mut self, jobs: &Jobs, tidy: impl FnOnce() -> usize) {
+        let least_bytes = if jobs.requests_count > 0 { self.arena.limit_bytes() } else { 0 };
         let tight_bytes = self.room_bytes.max(self.live_bytes / 4 * 5) + OPEN_BYTES;
         self.arena.set_limit(least_bytes.max(tight_bytes));
         (self.live_bytes, self.amplified_bytes) = (tidy(), 0);

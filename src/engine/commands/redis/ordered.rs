@@ -7,7 +7,7 @@
 //! (`call::databases::hash_tag`), the rollback (`crate::ordered`).
 
 use crate::call::databases::hash_tag::{self, Home};
-use crate::call::scripts::Step;
+use crate::call::scripts::{Step, Timeout};
 use crate::call::{Fault, flag};
 use crate::engine::Engine;
 
@@ -20,9 +20,7 @@ pub(crate) struct Confinement {
     pub live_bytes_max: u64,
     /// Time that its scripts have used so far, and that they may use.
     pub spent_ms: u64,
-    pub scripts_ms_max: u64,
-    /// The request runs again with more time if it exceeds `scripts_ms_max`.
-    pub is_trial: bool,
+    pub timeout: Timeout,
     /// The request was aborted.
     pub is_broken: bool,
 }
@@ -38,18 +36,17 @@ pub(crate) enum Room {
 }
 
 impl Confinement {
-    /// Time for all scripts of one request on the ordered thread, in milliseconds.
-    pub const SCRIPTS_MS_MAX: u64 = 100;
+    /// Time for all scripts of one request on the ordered thread.
+    pub const TIMEOUT: Timeout = Timeout { ms: 100, is_trial: false };
     /// Longest reply, in bytes: it is kept whole, and may go through the Raft log.
     pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
     pub fn new(home: Home, room: Room, live_bytes_max: u64) -> Self {
-        let scripts_ms_max = Self::SCRIPTS_MS_MAX;
-        Self { home, room, live_bytes_max, spent_ms: 0, scripts_ms_max, is_trial: false, is_broken: false }
+        Self { home, room, live_bytes_max, spent_ms: 0, timeout: Self::TIMEOUT, is_broken: false }
     }
 
     pub fn is_out_of_time(&self) -> bool {
-        self.spent_ms > self.scripts_ms_max
+        self.spent_ms > self.timeout.ms
     }
 }
 

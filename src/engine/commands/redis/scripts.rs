@@ -11,10 +11,10 @@ use std::sync::Arc;
 use super::Here;
 use crate::call::databases::hash_tag;
 use crate::call::images::Saved;
-use crate::call::scripts::{Host, Scripts, Step};
+use crate::call::scripts::{Host, Scripts, Step, Timeout};
 use crate::call::{Answer, Done, Fault, Keys, flag, upstream};
 use crate::command::Call;
-use crate::engine::{Engine, Room};
+use crate::engine::{Confinement, Engine, Room};
 use crate::time::Timestamp;
 
 impl Engine {
@@ -61,12 +61,9 @@ impl Host for Here<'_> {
         self.engine.confinement.is_none().then_some(self.engine.options.core)
     }
 
-    fn patience_ms(&self) -> Option<u64> {
-        self.engine.confinement.map(|confinement| confinement.scripts_ms_max.saturating_sub(confinement.spent_ms))
-    }
-
-    fn restarts_after_timeout(&self) -> bool {
-        self.engine.confinement.is_some_and(|confinement| confinement.is_trial)
+    fn timeout(&self) -> Option<Timeout> {
+        let Confinement { timeout, spent_ms, .. } = self.engine.confinement?;
+        Some(Timeout { ms: timeout.ms.saturating_sub(spent_ms), ..timeout })
     }
 
     fn note_end(&mut self, spent_ms: u64, is_broken_off: bool) {

@@ -13,6 +13,7 @@
 use super::{Body, Bounds, Ran, Role, Setting, blocking, conclude, run_within, scripts_count};
 use crate::buffer::Buffer;
 use crate::call::Registry;
+use crate::call::scripts::Timeout;
 use crate::command::Command;
 use crate::engine::{Confinement, Engine};
 use crate::key::TOGETHER;
@@ -46,9 +47,12 @@ impl Way {
         }
     }
 
-    /// The time for the scripts of a request to the database with this id, in milliseconds.
-    pub fn scripts_ms_max(self, place: u8) -> u64 {
-        if self == Self::Elsewhere && place >= TOGETHER { LONG_SCRIPTS_MS_MAX } else { Confinement::SCRIPTS_MS_MAX }
+    /// The time for the scripts of a request to the database with this id.
+    pub fn timeout(self, place: u8) -> Timeout {
+        match self {
+            Self::Elsewhere if place >= TOGETHER => Timeout { ms: LONG_SCRIPTS_MS_MAX, is_trial: false },
+            way => Timeout { is_trial: way == Self::Trial, ..Confinement::TIMEOUT },
+        }
     }
 }
 

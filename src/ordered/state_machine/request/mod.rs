@@ -275,8 +275,7 @@ fn lead(machine: &mut Machine, body: &Body<'_>, command: &Command<'_>, setting: 
     machine.engine.peers.refuses_field_expiry = host.refuses_field_expiry;
     let way = Way::of(body, command, machine.engine.registry(), setting, host);
     let confinement = body.home.map(|home| Confinement {
-        scripts_ms_max: way.scripts_ms_max(home.place),
-        is_trial: way == Way::Trial,
+        timeout: way.timeout(home.place),
         ..Confinement::new(home, room, machine.engine.live_bytes() + host.memory.spare_bytes() as u64)
     });
     let bounds = Bounds { confinement, now: machine.now };

@@ -9,61 +9,36 @@
 //! Lives here: the SHAs in a body, and its form with texts. Not here: when that form is sent (`client`), the node's scripts
 //! (`call::scripts`).
 
-use std::collections::BTreeSet;
-
 use super::{Body, calls_of, write_command};
-use crate::call::batch::Batch;
-use crate::call::scripts::{Request, Source, is_script};
-use crate::call::words::with_words;
+use crate::call::scripts::{Source, Texts, named_sha};
 use crate::command::{Call, Command, Value, Verb};
 use crate::engine::Engine;
 
-/// Whether a body of this node names a script by a SHA whose text this node has.
-pub(in crate::ordered) fn can_add_texts(body: &[u8], engine: &Engine) -> bool {
-    Body::read(body).is_some_and(|body| shas_of(&body.command, engine).any(|sha| is_known(sha, engine)))
+/// The scripts of this node that one of its bodies names by their SHA.
+pub(in crate::ordered) fn texts_of(body: &[u8], engine: &Engine) -> Texts {
+    Body::read(body).map(|body| engine.scripts().named_by(engine.registry(), calls_of(&body.command))).unwrap_or_default()
 }
 
 /// Whether a body of any node names a script by a SHA that this node does not know.
 pub(in crate::ordered) fn lacks_text(body: &[u8], engine: &Engine) -> bool {
-    let has_unknown = |command: &Command<'_>| shas_of(command, engine).any(|sha| !is_known(sha, engine));
-    Body::read(body).is_some_and(|body| body.with_own(engine.registry(), has_unknown) == Ok(true))
+    let registry = engine.registry();
+    let is_unknown = |sha: &[u8]| engine.scripts().with(registry, Source::Sha(sha), |_| ()).is_err();
+    let has_unknown =
+        |command: &Command<'_>| calls_of(command).any(|(call, words)| named_sha(registry, call, words).is_some_and(is_unknown));
+    Body::read(body).is_some_and(|body| body.with_own(registry, has_unknown) == Ok(true))
 }
 
-/// Returns a body of this node with `EVAL` in place of the first `EVALSHA` of each script that it knows.
-pub(in crate::ordered) fn with_texts(bytes: &[u8], engine: &Engine) -> Option<Vec<u8>> {
+/// Returns a body of this node with `EVAL` in place of the first `EVALSHA` of each of these scripts.
+pub(in crate::ordered) fn with_texts(bytes: &[u8], texts: &Texts, engine: &Engine) -> Option<Vec<u8>> {
     let Body { head, command, framing, .. } = Body::read(bytes)?;
-    let with_text = |call: Call, words: &[u8]| engine.scripts().with_text(engine.registry(), call, words);
     let (call, words) = match (command.verb, command.value) {
         (Verb::Call(exec @ Call { number: Call::EXEC, .. }), _) => {
-            let (mut batch, mut shas) = (Batch::default(), BTreeSet::new());
-            for (call, words) in calls_of(&command) {
-                match sha_of(call, words, engine).filter(|sha| shas.insert(*sha)).and_then(|_| with_text(call, words)) {
-                    Some((call, words)) => batch.push(call, &words),
-                    None => batch.push(call, words),
-                }
-            }
-            (exec, batch.bytes)
+            (exec, texts.put_into_batch(engine.registry(), calls_of(&command)).bytes)
         }
-        (Verb::Call(call), Value::Bytes(words)) => with_text(call, words)?,
+        (Verb::Call(call), Value::Bytes(words)) => texts.put_into_call(engine.registry(), call, words)?,
         _ => return None,
     };
     let mut body = head.to_vec();
     write_command(&Command { verb: Verb::Call(call), value: Value::Bytes(&words), ..command }, &framing, &mut body);
     Some(body)
-}
-
-fn shas_of<'a>(command: &Command<'a>, engine: &Engine) -> impl Iterator<Item = &'a [u8]> {
-    calls_of(command).filter_map(|(call, words)| sha_of(call, words, engine))
-}
-
-fn sha_of<'a>(call: Call, words: &'a [u8], engine: &Engine) -> Option<&'a [u8]> {
-    engine.registry().spec(call.number).filter(|spec| is_script(spec))?;
-    with_words(words, call.is_line, |words| match Request::of(words).ok()?.source {
-        Source::Sha(sha) => Some(sha),
-        Source::Text(_) => None,
-    })
-}
-
-fn is_known(sha: &[u8], engine: &Engine) -> bool {
-    engine.scripts().with(engine.registry(), Source::Sha(sha), |_| ()).is_ok()
 }

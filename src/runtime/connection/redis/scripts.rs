@@ -50,8 +50,9 @@ pub(in crate::runtime::connection) fn execute(
             return None;
         }
         Way::Coordinator => {
-            let scripts = &context.mesh.shared.services.scripts;
-            let (call, words) = scripts.with_text(context.protocol.registry, call, words)?;
+            let (scripts, registry) = (&context.mesh.shared.services.scripts, context.protocol.registry);
+            let texts = scripts.named_by(registry, std::iter::once((call, words)));
+            let (call, words) = texts.put_into_call(registry, call, words)?;
             let command = Command { verb: Verb::Call(call), value: Value::Bytes(&words), ..*command };
             return Some(dispatch::execute(client, requester, &command, framing, context, output));
         }
