@@ -123,6 +123,20 @@ fn streams_load_into_redis_6_with_their_groups() {
     assert!(reader.ask("XADD big-stream 1500-0 f v").contains("equal or smaller"));
 }
 
+/// Symptom: Redis 7.0 took a file of `--for redis-7.0` for damaged. Cause: a short stream kept the newer form of its DUMP.
+#[test]
+#[ignore = "needs redis-server"]
+fn stream_values_at_the_bounds_of_each_length_load_into_redis_7() {
+    let (node, folder) = (node("--max_item_size 4m"), Folder::new());
+    let mut client = client(&node);
+    for length in [63, 125, 4095, 16_378, 2_097_146].into_iter().flat_map(|bound| bound - 1..=bound + 1) {
+        write(&mut client, &format!("XADD {length} 1-1 f {} g v", "x".repeat(length)));
+    }
+    export(&node, &folder, "").expect(0, &["needs Redis 8.8 or Valkey 9.1"]);
+    export(&node, &folder, "--replace --for redis-7.0").expect(0, &["15 written"]);
+    assert_loads(Release::Redis7, folder, &redis_data::read(&mut client));
+}
+
 #[test]
 #[ignore = "needs Redis 8"]
 fn expiring_fields_are_written_for_the_named_family() {

@@ -164,6 +164,7 @@ impl Writer<'_> {
 
     /// Completes the file, and returns the report.
     fn finish(self) -> Result<String, String> {
+        let has_recoded_elements = self.draft.output.has_recoded_elements;
         let size = units::bytes(self.draft.finish(self.version)? as f64);
         let Counts { read, stored, expired, .. } = self.counts;
         let [stored, expired, skipped] = [stored, expired, self.counts.skipped(Unit::Key)].map(grouped);
@@ -182,6 +183,9 @@ impl Writer<'_> {
         report += &format!("{}: {size}, RDB version {}\n", self.export.file.display(), self.version as u8);
         if self.export.is_backup {
             return Ok(report + "restore it with `pbcache import`\n");
+        }
+        if has_recoded_elements {
+            report += "a stream's value has a length that needs Redis 8.8 or Valkey 9.1; for an older server, export with --for redis-7.0\n";
         }
         report += &format!("it loads into {}\n", self.version.loaders());
         if let Some(last) = self.database.filter(|last| *last >= REDIS_DATABASES) {

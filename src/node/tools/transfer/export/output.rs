@@ -15,6 +15,8 @@ pub(in crate::node::tools::transfer) struct Output {
     /// `None` for a temporary file.
     path: Option<PathBuf>,
     pub size: u64,
+    /// See `stream::has_recoded_element`.
+    pub(super) has_recoded_elements: bool,
     length: Vec<u8>,
 }
 
@@ -24,7 +26,13 @@ pub(super) struct Blank(u64);
 
 impl Output {
     pub fn new(file: File, path: Option<&Path>) -> Self {
-        Self { file: BufWriter::with_capacity(BUFFER_BYTES, file), path: path.map(PathBuf::from), size: 0, length: Vec::new() }
+        Self {
+            file: BufWriter::with_capacity(BUFFER_BYTES, file),
+            path: path.map(PathBuf::from),
+            size: 0,
+            has_recoded_elements: false,
+            length: Vec::new(),
+        }
     }
 
     pub fn scratch() -> Result<Self, String> {

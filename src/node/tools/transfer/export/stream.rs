@@ -245,11 +245,20 @@ fn write_entries(link: &mut Link, family: Option<Family>, output: &mut Output) -
         node_bytes += words.iter().map(Vec::len).sum::<usize>();
         node.push(NodeEntry { id, words });
         if index + 1 == all.count || node.len() == NODE_ENTRIES || node_bytes >= NODE_BYTES {
-            output.put(&write_node(&std::mem::take(&mut node), pads_lengths))?;
+            let bytes = write_node(&std::mem::take(&mut node), pads_lengths);
+            output.has_recoded_elements |= !pads_lengths && has_recoded_element(&bytes);
+            output.put(&bytes)?;
             (nodes_count, node_bytes) = (nodes_count + 1, 0);
         }
     }
     output.fill(blank, nodes_count).map(|()| all)
+}
+
+/// Whether listpacks may have an element of 16,383 or 2,097,151 bytes. Redis 8.8 and Valkey 9.1 end it with a byte less than older
+/// servers, under the same version of the file.
+pub(super) fn has_recoded_element(listpacks: &[u8]) -> bool {
+    const HEADS: [[u8; 5]; 2] = [[0xf0, 0xfa, 0x3f, 0, 0], [0xf0, 0xfa, 0xff, 0x1f, 0]];
+    HEADS.iter().any(|head| memchr::memmem::find(listpacks, head).is_some())
 }
 
 struct Group {

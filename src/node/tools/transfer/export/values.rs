@@ -12,6 +12,7 @@ use super::file::Version;
 use super::large::{self, Links};
 use super::output::Output;
 use super::replies::Link;
+use super::{form, stream};
 use crate::node::tools::transfer::arguments::Family;
 use crate::node::tools::transfer::connection::Header;
 use crate::resp::errors::FLASH_UNREADABLE;
@@ -117,7 +118,10 @@ pub(in crate::node::tools::transfer) fn write(
     if key.is_unreadable {
         return Ok(Written::Unreadable);
     }
-    if let Some(mut bytes) = key.dump.as_deref()
+    // Such a stream is read by commands, so that its elements get the encoding of the target.
+    let is_recoded =
+        |dump: &[u8]| dump.first().is_some_and(|form| form::STREAMS.contains(form)) && stream::has_recoded_element(dump);
+    if let Some(mut bytes) = key.dump.as_deref().filter(|dump| !is_recoded(dump))
         && let Some(written) = dump::write(Payload { size: bytes.len() as u64, bytes: &mut bytes }, key, family, output)?
     {
         return Ok(written);
