@@ -10,11 +10,19 @@ old_paths!(limits);
 /// Longest key of a memcached or HTTP client, in bytes. protocol.txt, *Keys*; the same for binary keys.
 pub const KEY_BYTES_MAX: usize = 250;
 
-/// Longest key of a Redis client, in bytes; the shortest has none. Redis takes 512 MB, and Rails cuts its own keys at 1,024.
-pub const RESP_KEY_BYTES_MAX: usize = 2048;
+/// Longest key of a Redis client, in bytes. Redis takes 512 MB, and an ORM may use the text of a query. A key must fit into the
+/// smallest segment with its record's header, and its length into the two bytes of logs and frames.
+pub const RESP_KEY_BYTES_MAX: usize = 65_000;
 
 /// Longest key that an item has, in bytes: that of a Redis client, behind the place of its database and perhaps a hash tag.
 pub const ITEM_KEY_BYTES_MAX: usize = RESP_KEY_BYTES_MAX + 7;
+
+/// Longest name that is not *long*, in bytes. Fixed buffers and shared frames have room for these only, and releases without
+/// `Feature::LongKeys` know no others.
+pub(crate) const SHORT_NAME_BYTES_MAX: usize = 2048;
+
+/// The same for a stored key.
+pub(crate) const SHORT_KEY_BYTES_MAX: usize = SHORT_NAME_BYTES_MAX + 7;
 
 /// Databases that Redis clients may choose from, at most. The place of each is a part of its keys, and has one bit for whether they lie
 /// together; Redis itself starts with 16.
@@ -71,10 +79,10 @@ pub const RESP_LINE_BYTES_MAX: usize = 64 << 10;
 /// Most arguments of a RESP request. Redis: 2^31; each costs its client a header, and us nothing where a command is taken key by key.
 pub const RESP_ARGUMENTS_MAX: i64 = 1 << 20;
 
-/// Longest RESP argument that is no value, in bytes.
+/// Longest RESP argument that is neither a key nor a value, in bytes.
 pub const RESP_ARGUMENT_BYTES_MAX: usize = INLINE_VALUE_BYTES_MAX;
 
-/// Longest RESP request that is waited for as a whole, in bytes: a command that is taken key by key, and a long value, do not count.
+/// Longest RESP request that is waited for as a whole, in bytes: a command that is taken key by key, its key, and a long value do not count.
 pub const RESP_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Channels and patterns that one Redis client may listen to.
@@ -192,7 +200,7 @@ pub const INPUT_KEPT_BYTES_MAX: usize = 1 << 10;
 pub const INPUT_PAUSE_BYTES: usize = 16 << 10;
 
 /// Unparsed input up to which a connection goes on though its core holds `HELD_BYTES_MAX`: one request with a value that is copied.
-pub const INPUT_SHORT_BYTES: usize = INLINE_VALUE_BYTES_MAX + RESP_KEY_BYTES_MAX + LINE_BYTES_MAX;
+pub const INPUT_SHORT_BYTES: usize = INLINE_VALUE_BYTES_MAX + SHORT_NAME_BYTES_MAX + LINE_BYTES_MAX;
 
 /// Bytes that one core may hold for its connections (long unparsed requests, output that readers do not take). Beyond it, a long
 /// request is refused and its connection closed.
@@ -382,7 +390,7 @@ pub const DRAIN_LISTEN_MS: u64 = 20;
 pub const STEERING_STREAK_MIN: u32 = 64;
 
 /// Longest part of a frame between nodes before its value, in bytes: a key, words to repeat, and numbers.
-pub const PEER_META_BYTES_MAX: usize = 4 << 10;
+pub const PEER_META_BYTES_MAX: usize = 68 << 10;
 
 /// Longest message of a handshake between nodes, in bytes.
 pub const PEER_HANDSHAKE_BYTES_MAX: usize = 2 << 10;
@@ -569,6 +577,8 @@ const _: () = assert!(PEER_PING_MS < PEER_FRESH_MS);
 const _: () = assert!(2 * PEER_LEASE_MS < LINK_DRAIN_MS_MAX);
 const _: () = assert!(INLINE_VALUE_BYTES_MAX < COPIED_VALUE_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX < LINE_BYTES_MAX);
+// A record has a header, and a reference to its value or a stub, beside its key.
+const _: () = assert!(ITEM_KEY_BYTES_MAX + 128 <= SEGMENT_BYTES_MIN);
 const _: () = assert!(
     RECEIVE_BUFFERS_BYTES + MESH_BYTES_PER_CORE + OUTPUT_BYTES_PER_CORE + (320 << 10) + HELD_BYTES_FREE + (64 << 10)
         <= CORE_BYTES

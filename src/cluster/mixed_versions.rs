@@ -6,6 +6,7 @@
 //!   an item longer than a replica may be   -->  "too large" too: with several replicas, the least capacity of all nodes bounds items
 //!   a write of a stream                    -->  an error while a node that serves keys lacks the type
 //!   a deadline for a field of a hash       -->  the same
+//!   any command on a long key              -->  the same
 //! ```
 //!
 //! A node of protocol 6 does not report its frame limit. So it is probed with a store that announces a length and carries no
@@ -96,6 +97,9 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     let lacks = |node, command| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command(command));
     turn.engine.peers.refuses_streams = links.others().any(|node| lacks(node, "xadd"));
     turn.engine.peers.refuses_field_expiry = links.others().any(|node| lacks(node, "hexpire"));
+    let lacks_long_keys =
+        |node| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has(Feature::LongKeys));
+    turn.engine.peers.refuses_long_keys = links.others().any(lacks_long_keys);
 }
 
 /// Asks a node whether it accepts an item of this length.

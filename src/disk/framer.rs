@@ -4,7 +4,8 @@
 //!   queue: | frame | frame | a pinned value |      open frame: | header | turns that have ended | the open turn |
 //! ```
 //!
-//! A frame that contains the end of a turn is cut there, so an ended turn never waits for a later one.
+//! A frame that contains the end of a turn is cut there, so an ended turn never waits for a later one. A key is never split:
+//! in a small log, the frame of a long key is longer than the others.
 //!
 //! Lives here: buffers, and the splitting of long values. Not here: when frames are written (`tail`), their headers (`frame`).
 
@@ -17,7 +18,7 @@ use super::frame::HEADER_BYTES;
 use super::record::{self, EPOCH, FIELDS_BYTES_MAX, LONG, OPENING_BYTES, PIECE, Record};
 use crate::arena::Body;
 use crate::command::Value;
-use crate::limits::DISK_QUEUED_FRAMES_MAX;
+use crate::limits::{DISK_BLOCK_BYTES, DISK_QUEUED_FRAMES_MAX, ITEM_KEY_BYTES_MAX};
 use crate::version::Version;
 
 /// A position in a log: the number of turns that have appended a record. Cleaning's appends do not count.
@@ -65,7 +66,7 @@ pub(super) struct Framer {
 
 impl Framer {
     pub fn new(frame_bytes: usize) -> Self {
-        let mut open = Blocks::with_capacity(frame_bytes);
+        let mut open = Blocks::with_capacity(frame_bytes.max(LONG_KEY_FRAME_BYTES));
         open.resize(HEADER_BYTES);
         Self { frame_bytes, open, ended: None, queue: VecDeque::new(), queued_bytes: 0, free: Vec::new(), joined: None }
     }
@@ -96,7 +97,7 @@ impl Framer {
     #[inline(always)]
     pub fn append(&mut self, record: &Record<'_>) -> usize {
         match record.as_plain() {
-            Some(plain) if self.fits(plain.value.len()) => plain.encode(&mut self.open),
+            Some(plain) if self.fits(plain.value.len(), self.frame_bytes - FIELDS_BYTES_MAX) => plain.encode(&mut self.open),
             _ => self.append_any(record),
         }
     }
@@ -104,9 +105,10 @@ impl Framer {
     #[inline(never)]
     fn append_any(&mut self, record: &Record<'_>) -> usize {
         let value = record.value();
-        let value_bytes = value.len();
-        if !self.fits(value_bytes) && !self.make_room(value_bytes) {
-            return self.append_long(record);
+        let (value_bytes, fields_bytes) = (value.len(), record.fields_bytes_max());
+        let room = if fields_bytes > FIELDS_BYTES_MAX { self.buffer_bytes() } else { self.frame_bytes } - fields_bytes;
+        if !self.fits(value_bytes, room) && !self.make_room(value_bytes, room) {
+            return self.append_long(record, room);
         }
         let start = self.open.len();
         record.encode_fields(&mut self.open);
@@ -117,8 +119,9 @@ impl Framer {
 
     /// Adds the end of an epoch, with the sequence of the oldest file that the log needs at this point.
     pub fn append_epoch(&mut self, epoch: Epoch, oldest: u64) {
-        if !self.fits(0) {
-            self.make_room(0);
+        let room = self.frame_bytes - FIELDS_BYTES_MAX;
+        if !self.fits(0, room) {
+            self.make_room(0, room);
         }
         let start = self.open.len();
         record::open(EPOCH, epoch.number, &mut self.open);
@@ -174,7 +177,7 @@ impl Framer {
 
     /// Whether one more frame fits into the same write as `frames`.
     pub fn may_join(&self, frames: &Blocks) -> bool {
-        frames.len() + self.frame_bytes <= self.joined_bytes()
+        frames.len() + self.buffer_bytes() <= self.joined_bytes()
     }
 
     /// Appends the frame `next` to the frames of one write.
@@ -191,41 +194,47 @@ impl Framer {
     }
 
     fn joined_bytes(&self) -> usize {
-        DISK_QUEUED_FRAMES_MAX * self.frame_bytes
+        (DISK_QUEUED_FRAMES_MAX - 1) * self.frame_bytes + self.buffer_bytes()
+    }
+
+    /// The length of the longest frame.
+    fn buffer_bytes(&self) -> usize {
+        self.frame_bytes.max(LONG_KEY_FRAME_BYTES)
     }
 
     /// Takes back the buffer of written frames. It keeps enough buffers for a full queue and one write.
     pub fn recycle(&mut self, blocks: Blocks) {
         if blocks.capacity() >= self.joined_bytes() {
             self.joined = Some(blocks);
-        } else if self.free.len() <= DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
+        } else if self.free.len() <= DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.buffer_bytes() {
             self.free.push(blocks);
         }
     }
 
+    /// Whether a record fits into the open frame. `room` is the length of a frame without the record's fields.
     #[inline]
-    fn fits(&self, value_bytes: usize) -> bool {
-        self.open.len() + FIELDS_BYTES_MAX + value_bytes <= self.frame_bytes
+    fn fits(&self, value_bytes: usize, room: usize) -> bool {
+        self.open.len() + value_bytes <= room
     }
 
     /// Cuts the open frame as needed, and returns whether the whole record fits now. If not, its fields fit, and no
     /// turn ends in the open frame.
     #[cold]
-    fn make_room(&mut self, value_bytes: usize) -> bool {
+    fn make_room(&mut self, value_bytes: usize, room: usize) -> bool {
         if self.ended.is_some() {
             self.cut();
         }
         let is_short = value_bytes <= self.frame_bytes / 4;
-        if !self.fits(if is_short { value_bytes } else { 0 }) {
+        if self.open.len() > HEADER_BYTES && !self.fits(if is_short { value_bytes } else { 0 }, room) {
             self.cut();
         }
-        self.fits(value_bytes)
+        self.fits(value_bytes, room)
     }
 
     #[cold]
-    fn append_long(&mut self, record: &Record<'_>) -> usize {
+    fn append_long(&mut self, record: &Record<'_>, room: usize) -> usize {
         let (value, mut start) = (record.value(), self.open.len());
-        let mut room = self.frame_bytes - FIELDS_BYTES_MAX - start;
+        let mut room = room - start;
         let mut missing = value.len() - room;
         record::open(LONG, missing as u64, &mut self.open);
         record.encode_fields(&mut self.open);
@@ -264,8 +273,11 @@ impl Framer {
     }
 
     fn buffer(&mut self) -> Blocks {
-        let mut blocks = self.free.pop().unwrap_or_else(|| Blocks::with_capacity(self.frame_bytes));
+        let mut blocks = self.free.pop().unwrap_or_else(|| Blocks::with_capacity(self.buffer_bytes()));
         blocks.resize(HEADER_BYTES);
         blocks
     }
 }
+
+/// The length of a frame that takes the fields of any record.
+const LONG_KEY_FRAME_BYTES: usize = (HEADER_BYTES + ITEM_KEY_BYTES_MAX + 64).next_multiple_of(DISK_BLOCK_BYTES);

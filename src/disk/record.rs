@@ -22,7 +22,7 @@ use super::ask::Blocks;
 use crate::call::Kind;
 use crate::command::{Replica, Typing, Value};
 use crate::key::{Key, PARTITIONS_COUNT};
-use crate::limits::ITEM_KEY_BYTES_MAX;
+use crate::limits::{ITEM_KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
 
@@ -120,7 +120,12 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Returns the parts of an item that needs none of the rarer fields; `None` for any other record.
+    /// An upper bound of the record's length without its value, also within a `LONG`.
+    pub(super) fn fields_bytes_max(&self) -> usize {
+        FIELDS_BYTES_MAX + self.key().map_or(0, |key| key.bytes.len().saturating_sub(SHORT_KEY_BYTES_MAX))
+    }
+
+    /// Returns the parts of an item that has a short key, and needs none of the rarer fields; `None` for any other record.
     #[inline(always)]
     pub(super) fn as_plain(&self) -> Option<Plain<'a>> {
         let Self::Item { replica, uses: 0 } = self else { return None };
@@ -130,10 +135,17 @@ impl<'a> Record<'a> {
             return None;
         };
         let has_marks = replica.stale || replica.token_sent || replica.tombstone;
-        (!has_marks).then_some(Plain { key: key.bytes, value, client_flags, version, expiry, typing })
+        (!has_marks && key.bytes.len() <= SHORT_KEY_BYTES_MAX).then_some(Plain {
+            key: key.bytes,
+            value,
+            client_flags,
+            version,
+            expiry,
+            typing,
+        })
     }
 
-    /// Writes all but the value, [`FIELDS_BYTES_MAX`] at most. [`close`] fills the length in.
+    /// Writes all but the value, `fields_bytes_max` at most. [`close`] fills the length in.
     #[inline]
     pub(super) fn encode_fields(&self, output: &mut Blocks) {
         match self {
@@ -172,8 +184,8 @@ impl<'a> Record<'a> {
 
     /// Writes the record from its kind on, for a container that stores lengths itself.
     pub(crate) fn to_bytes(self, scratch: &mut Blocks, output: &mut Vec<u8>) {
-        if scratch.capacity() < FIELDS_BYTES_MAX {
-            *scratch = Blocks::with_capacity(FIELDS_BYTES_MAX);
+        if scratch.capacity() < self.fields_bytes_max() {
+            *scratch = Blocks::with_capacity(self.fields_bytes_max());
         }
         scratch.resize(0);
         self.encode_fields(scratch);
@@ -419,8 +431,8 @@ impl<'a> Fields<'a> {
 
 /// Length, kind and version.
 pub(super) const OPENING_BYTES: usize = 12;
-/// An upper bound of a record's length without its value, also within a `LONG`.
-pub(super) const FIELDS_BYTES_MAX: usize = ITEM_KEY_BYTES_MAX + 64;
+/// `Record::fields_bytes_max` of any record without a long key.
+pub(super) const FIELDS_BYTES_MAX: usize = SHORT_KEY_BYTES_MAX + 64;
 /// The opening, marks, expiry, client flags, typing, and the length of the key.
 const PLAIN_FIELDS_BYTES_MAX: usize = OPENING_BYTES + 14;
 

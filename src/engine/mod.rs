@@ -36,7 +36,7 @@ use crate::call::frequencies::Frequencies;
 use crate::call::lookups::Lookups;
 use crate::call::{Large, Random, Registry};
 use crate::command::{Command, Reply};
-use crate::key::{Encoding, Key, KeyBuffer};
+use crate::key::{Encoding, Key, KeyScratch};
 use crate::limits;
 use crate::observe::events::Events;
 use crate::time::{Seconds, Timestamp};
@@ -486,8 +486,8 @@ impl Engine {
 
     #[cold]
     fn execute_encoded<'e>(&'e mut self, command: &Command<'_>, now: Timestamp) -> Reply<'e> {
-        let mut buffer = KeyBuffer::new();
-        match command.key.decode(&mut buffer) {
+        let mut buffer = KeyScratch::new();
+        match command.key.decode_into(&mut buffer) {
             Some(key) => self.run(&Command { key, ..*command }, now),
             None => Reply::NotFound,
         }

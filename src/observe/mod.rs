@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::call::frequencies::Frequencies;
 use crate::command::{Command, Error, Reply, Store, StoreMode, Verb};
-use crate::key::KeyBuffer;
+use crate::key::KeyScratch;
 use crate::time::{Expiry, Exptime, Timestamp};
 
 pub mod commands;
@@ -136,8 +136,8 @@ impl Observer {
         if !(is_sample || self.detail || self.events.wants(ABOUT_ITEMS)) {
             return;
         }
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = command.key.decode(&mut buffer) else { return };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = command.key.decode_into(&mut buffer) else { return };
         if let Some(frequencies) = self.frequencies.as_ref().filter(|_| is_sample) {
             frequencies.note(key.whole_hash(), self.sample_weight, now);
         }

@@ -96,6 +96,7 @@ impl Keyspace {
             is_stopping: false,
             is_disk_short: false,
             refuses_field_expiry: false,
+            refuses_long_keys: false,
             scratch,
             scripts_until: at,
         };
@@ -164,6 +165,11 @@ impl Keyspace {
     /// Tells whether another node runs a release that could not apply expiring fields, released entries and receipts.
     pub(crate) fn refuse_field_expiry(&mut self, refuses: bool) {
         self.host.refuses_field_expiry = refuses;
+    }
+
+    /// Tells whether another node runs a release that could not apply a write to a long key.
+    pub(crate) fn refuse_long_keys(&mut self, refuses: bool) {
+        self.host.refuses_long_keys = refuses;
     }
 
     /// The member table has changed.

@@ -86,13 +86,15 @@ pub enum Feature {
     KnownScripts = 18,
     /// The bytes behind the handshake travel in envelopes (`peer::multiplex`). Only the links of the event loop offer it.
     Multiplexing = 19,
+    /// Names of more than 2,048 bytes, and the frames that have room for them.
+    LongKeys = 20,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
-        Backlog, BatchedCopies, FailureReports, HeartbeatTimes, HeldKeys, KnownScripts, Losers, Patches, Pins, PulledReplies,
-        Readers, Records, Runs, SharedLinks, Units, Unsaved, Uses, Wakeups,
+        Backlog, BatchedCopies, FailureReports, HeartbeatTimes, HeldKeys, KnownScripts, LongKeys, Losers, Patches, Pins,
+        PulledReplies, Readers, Records, Runs, SharedLinks, Units, Unsaved, Uses, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -112,6 +114,7 @@ const FEATURES: u64 = {
         | 1 << HeartbeatTimes as u8
         | 1 << Units as u8
         | 1 << KnownScripts as u8
+        | 1 << LongKeys as u8
 };
 
 /// The part of its former life that a node has restored from disk.

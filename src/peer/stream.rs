@@ -349,7 +349,7 @@ impl Decoder {
             let Some(meta) = input.get(HEAD_BYTES..HEAD_BYTES + head.meta_bytes) else {
                 return Ok((length - input.len(), false));
             };
-            if is_too_long || head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
+            if is_too_long || head.value_bytes > head.kind.inline_bytes_max() {
                 self.large = if is_too_long { None } else { self.lease(arena, head, meta, may_drop) };
                 if self.large.is_none() {
                     let waits = self.awaited.is_some() || !may_drop;

@@ -16,7 +16,7 @@ use crate::arena::Body;
 use crate::call::databases::records;
 use crate::call::{Answer, KeyWords, Protocol, Registry, flag};
 use crate::command::{Call, Command, Error, Item, Reply, Value, Verb};
-use crate::key::{self, Key, KeyBuffer};
+use crate::key::{self, Key, KeyScratch};
 
 /// The words of a command beside its name and its key.
 pub(super) struct Arguments<'a> {
@@ -53,7 +53,7 @@ pub fn spell<'a>(
     framing: &Framing<'a>,
     buffer: &'a mut Vec<u8>,
 ) -> Result<(Command<'a>, Framing<'a>), Error> {
-    let (mut stored, mut decoded) = (KeyBuffer::new(), KeyBuffer::new());
+    let (mut stored, mut decoded) = (KeyScratch::new(), KeyScratch::new());
     let (arguments, words) = match framing.head {
         Head::Http(head) => (http::routes::arguments(head, framing.words, command.value, &mut decoded), &[][..]),
         Head::Meta(head) => (meta::records::arguments(head, framing.words, &mut decoded), framing.words),
@@ -61,7 +61,7 @@ pub fn spell<'a>(
     };
     let Verb::Call(call) = command.verb else { return Err(MALFORMED) };
     let spec = options.registry.spec(call.number).ok_or(MALFORMED)?;
-    let (database, name) = key::database_of(command.key.decode(&mut stored).ok_or(MALFORMED)?.bytes);
+    let (database, name) = key::database_of(command.key.decode_into(&mut stored).ok_or(MALFORMED)?.bytes);
     match command.value {
         value if crate::limits::item_total_bytes(0, value.len()) > options.item_bytes_max as usize => {
             return Err(Error::TooLarge);

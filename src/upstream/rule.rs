@@ -273,7 +273,7 @@ const TIMEOUT_MS_MAX: u32 = 4000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::{Key, KeyBuffer};
+    use crate::key::{Key, KeyScratch};
 
     #[test]
     fn a_stored_key_has_the_rule_of_its_name_in_database_0_only() {
@@ -282,7 +282,7 @@ mod tests {
             let rules = Rules::new(prefixes.iter().map(|prefix| Rule::parse(prefix).unwrap()).collect());
             assert!(names.iter().any(|name| rules.find(name).is_some()), "{prefixes:?}");
             for (name, database) in names.iter().flat_map(|name| [(name, 0), (name, 1)]) {
-                let found = rules.find_stored(Key::in_database(name, database, &mut KeyBuffer::new()).unwrap().bytes);
+                let found = rules.find_stored(Key::stored_name(name, database, &mut KeyScratch::new()).unwrap().bytes);
                 assert_eq!(found, rules.find(name).filter(|_| database == 0), "{prefixes:?} {name:?} {database}");
             }
         }

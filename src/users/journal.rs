@@ -60,4 +60,4 @@ const ENTRIES_MAX: usize = 128;
 /// A refusal joins an entry among so many, if that is not older than so many milliseconds.
 const ALIKE_ENTRIES_MAX: usize = 10;
 const ALIKE_MS: u64 = 60_000;
-pub(super) const OBJECT_BYTES_MAX: usize = crate::limits::RESP_KEY_BYTES_MAX;
+pub(super) const OBJECT_BYTES_MAX: usize = crate::limits::SHORT_NAME_BYTES_MAX;

@@ -9,7 +9,7 @@
 //!
 //! Lives here: this form. Not here: the item's value (`call::losers`), who writes it (`cluster::conflicts`).
 
-use super::KeyBuffer;
+use super::KeyScratch;
 
 /// The id of their database.
 pub(crate) const PLACE: u8 = 126;
@@ -27,8 +27,8 @@ pub(crate) fn is_key(key: &[u8]) -> bool {
 }
 
 /// Writes the key of the losers of `subject` to `buffer`. `None` if it is too long.
-pub(crate) fn store(subject: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
-    [&HEAD, subject, b"}"].iter().try_for_each(|piece| buffer.try_extend_from_slice(piece).ok())
+pub(crate) fn store(subject: &[u8], buffer: &mut KeyScratch) -> Option<()> {
+    [&HEAD, subject, b"}"].iter().try_for_each(|piece| buffer.append(piece))
 }
 
 /// Part of the format on disk and between nodes.
@@ -44,11 +44,11 @@ mod tests {
     fn losers_are_routed_with_their_key_and_no_client_can_name_them() {
         for name in [&b""[..], b"cart", b"{user:7}:cart", b"a}b", b"{}x", b"}{", b"\0\x03a}b"] {
             for place in [0, 3, 131, pins::place_of(3)] {
-                let (mut first, mut second, mut third) = (KeyBuffer::new(), KeyBuffer::new(), KeyBuffer::new());
-                let key = Key::in_database(name, place, &mut first).unwrap();
-                let losers = Key::in_database(key.bytes, PLACE, &mut second).unwrap();
+                let (mut first, mut second, mut third) = (KeyScratch::new(), KeyScratch::new(), KeyScratch::new());
+                let key = Key::stored_name(name, place, &mut first).unwrap();
+                let losers = Key::stored_name(key.bytes, PLACE, &mut second).unwrap();
                 assert_eq!((losers.hash, database_of(losers.bytes)), (key.hash, (PLACE, key.bytes)));
-                let sent = Key::in_database(losers.bytes, 0, &mut third).unwrap();
+                let sent = Key::stored_name(losers.bytes, 0, &mut third).unwrap();
                 assert_eq!(database_of(sent.bytes), (0, losers.bytes));
             }
         }
@@ -56,6 +56,6 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_the_released_one() {
-        assert_eq!(Key::in_database(b"k", PLACE, &mut KeyBuffer::new()).unwrap().bytes, b"\0\x7f\xff\0\xf1{k}");
+        assert_eq!(Key::stored_name(b"k", PLACE, &mut KeyScratch::new()).unwrap().bytes, b"\0\x7f\xff\0\xf1{k}");
     }
 }

@@ -42,6 +42,7 @@
 
 pub(crate) mod losers;
 pub(crate) mod pins;
+mod scratch;
 pub(crate) mod slots;
 
 use arrayvec::ArrayVec;
@@ -49,6 +50,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use self::scratch::KeyScratch;
 use self::slots::Placement;
 use crate::limits::{DATABASES_MAX, ITEM_KEY_BYTES_MAX, KEY_BYTES_MAX, PERCENT_KEY_BYTES_MAX, RESP_KEY_BYTES_MAX};
 
@@ -62,7 +64,7 @@ pub const PARTITIONS_COUNT: u32 = 4096;
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
     /// The key as the client sent it: 1 to 250 bytes, any bytes (text forbids controls and spaces, binary and base64 do not). Up to
-    /// 750 where it is percent-encoded, and 0 to 2,048 from a Redis client.
+    /// 750 where it is percent-encoded, and 0 to 65,000 from a Redis client.
     pub bytes: &'a [u8],
     /// Routing hash of the key, decoded: `routing_hash(bytes)` where that is [`Encoding::Plain`].
     pub hash: u64,
@@ -72,7 +74,7 @@ pub struct Key<'a> {
     pub has_hash_tag: bool,
 }
 
-/// Room for a key in plain bytes. Nothing is written to it before there is one.
+/// Room for any key in plain bytes: 64 KB. Nothing is written to it before there is one.
 pub type KeyBuffer = ArrayVec<u8, ITEM_KEY_BYTES_MAX>;
 
 /// How the bytes of a [`Key`] tell the key.
@@ -200,10 +202,18 @@ impl<'a> Key<'a> {
     where
         'a: 'b,
     {
+        Self::named(name, database)?.decode(buffer)
+    }
+
+    /// As `in_database`, with a buffer that costs a short name nothing.
+    pub(crate) fn stored_name<'b>(name: &'a [u8], database: u8, buffer: &'b mut KeyScratch) -> Option<Key<'b>>
+    where
+        'a: 'b,
+    {
         match database {
             _ if name.len() > RESP_KEY_BYTES_MAX => None,
             0 if !needs_escape(name) => Some(Key::new(name)),
-            _ => Key { bytes: name, hash: 0, encoding: Encoding::Database(database), has_hash_tag: false }.decode(buffer),
+            _ => Key { bytes: name, hash: 0, encoding: Encoding::Database(database), has_hash_tag: false }.decode_into(buffer),
         }
     }
 
@@ -214,8 +224,8 @@ impl<'a> Key<'a> {
 
     fn from_text(text: &'a [u8], encoding: Encoding) -> Option<Self> {
         let key = Self { bytes: text, hash: 0, encoding, has_hash_tag: false };
-        let mut buffer = KeyBuffer::new();
-        let Key { hash, has_hash_tag, .. } = key.decode(&mut buffer)?;
+        let mut buffer = KeyScratch::new();
+        let Key { hash, has_hash_tag, .. } = key.decode_into(&mut buffer)?;
         Some(Self { hash, has_hash_tag, ..key })
     }
 
@@ -227,17 +237,17 @@ impl<'a> Key<'a> {
 
     #[inline(never)]
     fn hash_with_tag(&self) -> u64 {
-        let mut buffer = KeyBuffer::new();
-        self.decode(&mut buffer).map_or(self.hash, |key| xxh3_64_with_seed(key.bytes, ROUTING_SEED))
+        let mut buffer = KeyScratch::new();
+        self.decode_into(&mut buffer).map_or(self.hash, |key| xxh3_64_with_seed(key.bytes, ROUTING_SEED))
     }
 
-    /// As `decode`, for a loop in which most keys are plain. A key that cannot be decoded stays as it is.
+    /// As `decode_into`, for a loop in which most keys are plain. A key that cannot be decoded stays as it is.
     #[inline(always)]
-    pub(crate) fn stored<'b>(&self, buffer: &'b mut KeyBuffer) -> Key<'b>
+    pub(crate) fn stored<'b>(&self, buffer: &'b mut KeyScratch) -> Key<'b>
     where
         'a: 'b,
     {
-        if matches!(self.encoding, Encoding::Plain) { *self } else { self.decode(buffer).unwrap_or(*self) }
+        if matches!(self.encoding, Encoding::Plain) { *self } else { self.decode_into(buffer).unwrap_or(*self) }
     }
 
     /// Whether the index finds the key's line without decoding it. It hashes the stored bytes of a key that has a hash tag.
@@ -253,6 +263,19 @@ impl<'a> Key<'a> {
         'a: 'b,
     {
         buffer.clear();
+        if self.encoding == Encoding::Plain {
+            return Some(*self);
+        }
+        buffer.try_extend_from_slice(self.decode_into(&mut KeyScratch::new())?.bytes).ok()?;
+        Some(Key::new(buffer))
+    }
+
+    /// As `decode`, with a buffer that costs a short key nothing.
+    pub(crate) fn decode_into<'b>(&self, buffer: &'b mut KeyScratch) -> Option<Key<'b>>
+    where
+        'a: 'b,
+    {
+        buffer.clear();
         match self.encoding {
             Encoding::Plain => return Some(*self),
             Encoding::Base64 => {
@@ -261,7 +284,7 @@ impl<'a> Key<'a> {
                 store_name(&bytes[..count], buffer)?;
             }
             Encoding::Percent => {
-                let mut name = KeyBuffer::new();
+                let mut name = KeyScratch::new();
                 decode_percent(self.bytes, &mut name)?;
                 store_name(&name, buffer)?;
             }
@@ -274,11 +297,11 @@ impl<'a> Key<'a> {
                 store_pinned(number - BASE64_FIRST + pins::PLACE_FIRST, &bytes[..count], buffer)?;
             }
             Encoding::Database(number) => {
-                buffer.try_extend_from_slice(&[0, number]).ok()?;
+                buffer.append(&[0, number])?;
                 if number >= TOGETHER {
-                    buffer.try_extend_from_slice(&[b'{', number, b'}']).ok()?;
+                    buffer.append(&[b'{', number, b'}'])?;
                 }
-                buffer.try_extend_from_slice(self.bytes).ok()?;
+                buffer.append(self.bytes)?;
             }
         }
         (!buffer.is_empty()).then(|| Key::new(buffer))
@@ -345,22 +368,22 @@ fn needs_escape(name: &[u8]) -> bool {
 }
 
 /// Writes a name of database 0 to `buffer` as it is stored. `None` if it is too long.
-fn store_name(name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
+fn store_name(name: &[u8], buffer: &mut KeyScratch) -> Option<()> {
     let pieces: &[&[u8]] = match needs_escape(name) {
         false => &[name],
         true if routing_part(name).len() < name.len() => &[&ESCAPE, name],
         true => &[&ESCAPE, b"{", name, b"}"],
     };
-    pieces.iter().try_for_each(|piece| buffer.try_extend_from_slice(piece).ok())
+    pieces.iter().try_for_each(|piece| buffer.append(piece))
 }
 
 /// Writes a name of the pinned database at this place to `buffer` as it is stored. `None` if it is too long.
-fn store_pinned(place: u8, name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
-    buffer.try_extend_from_slice(&pins::head(place, name)).and_then(|()| buffer.try_extend_from_slice(name)).ok()
+fn store_pinned(place: u8, name: &[u8], buffer: &mut KeyScratch) -> Option<()> {
+    buffer.append(&pins::head(place, name)).and_then(|()| buffer.append(name))
 }
 
 /// The error that a Redis client gets for a name that no key can have.
-pub const NAME_REFUSED: &str = "ERR a key has 2048 bytes at most";
+pub const NAME_REFUSED: &str = "ERR a key has 65000 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
 pub const TOGETHER: u8 = 128;
 /// The first place behind them, which no database has.
@@ -377,7 +400,7 @@ const DATABASES_BYTE: u8 = 16;
 const _: () = assert!(TOGETHER as usize + DATABASES_MAX as usize + DATABASES_BYTE as usize <= 256 && DATABASES_MAX < b'{');
 
 /// Decodes the text of a URI into `buffer`, which is empty. `None` if it is longer than a key from there, or no such text.
-pub(crate) fn decode_percent(text: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
+pub(crate) fn decode_percent(text: &[u8], buffer: &mut KeyScratch) -> Option<()> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let mut at = 0;
     while at < text.len() {
@@ -392,7 +415,7 @@ pub(crate) fn decode_percent(text: &[u8], buffer: &mut KeyBuffer) -> Option<()> 
         if buffer.len() == KEY_BYTES_MAX {
             return None;
         }
-        buffer.push(byte);
+        buffer.append(&[byte])?;
         at += 1;
     }
     Some(())
@@ -582,8 +605,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_0_to_2048_bytes_in_every_database() {
-        for (length, database) in [0, 1, 2048].into_iter().flat_map(|length| [0, 1, 239].map(|database| (length, database))) {
+    fn a_name_has_0_to_65000_bytes_in_every_database() {
+        for (length, database) in
+            [0, 1, 2048, 2056, 65_000].into_iter().flat_map(|length| [0, 1, 239].map(|database| (length, database)))
+        {
             let (name, mut buffer) = (vec![b'n'; length], KeyBuffer::new());
             let plain = Key::in_database(&name, database, &mut buffer).expect("a key");
             assert_eq!(database_of(plain.bytes), (database, &name[..]));
@@ -591,7 +616,7 @@ mod tests {
             assert_eq!((named.hash, named.bytes), (plain.hash, &name[..]));
             assert_eq!(named.decode(&mut KeyBuffer::new()).expect("the same key").bytes, plain.bytes);
         }
-        let long = [b'n'; 2049];
+        let long = vec![b'n'; 65_001];
         assert!([0, 1].iter().all(|&database| Key::named(&long, database).is_none()));
         assert!([0, 1].iter().all(|&database| Key::in_database(&long, database, &mut KeyBuffer::new()).is_none()));
     }

@@ -67,7 +67,7 @@ fn tags(place: u8) -> &'static [[u8; 3]; FLOCKS_COUNT] {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::{Encoding, Key, KeyBuffer, bucket_of, database_of};
+    use super::super::{Encoding, Key, KeyScratch, bucket_of, database_of};
     use super::*;
 
     #[test]
@@ -85,8 +85,8 @@ mod tests {
     fn a_key_lies_in_the_flock_of_its_record() {
         let place = place_of(3);
         for name in [&b""[..], b"user:7", b"{user:7}:cart", b"}{", &[b'n'; 2048]] {
-            let mut buffer = KeyBuffer::new();
-            let key = Key::in_database(name, place, &mut buffer).unwrap();
+            let mut buffer = KeyScratch::new();
+            let key = Key::stored_name(name, place, &mut buffer).unwrap();
             assert_eq!(database_of(key.bytes), (place, name));
             assert!(hashes(place).any(|hash| hash == key.hash));
             // The same bytes from a client of database 0 are another key.

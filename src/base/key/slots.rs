@@ -85,7 +85,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(0);
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Key, KeyBuffer, bucket_of, plain_hash, routing_part};
+    use super::super::{Key, KeyScratch, bucket_of, plain_hash, routing_part};
     use super::*;
 
     #[test]
@@ -93,8 +93,8 @@ mod tests {
         assert_eq!(slot_of(b"123456789"), 0x31c3);
         for name in [&b""[..], b"123456789", b"{user:7}:cart", b"{}x", b"a{b", b"a}b{c}", &[b'n'; 2048]] {
             for place in [0, 1, DATABASES_MAX - 1] {
-                let mut buffer = KeyBuffer::new();
-                let part = routing_part(Key::in_database(name, place, &mut buffer).unwrap().bytes);
+                let mut buffer = KeyScratch::new();
+                let part = routing_part(Key::stored_name(name, place, &mut buffer).unwrap().bytes);
                 let hash = with_slot(plain_hash(part), part);
                 assert_eq!(bucket_of(hash, SLOTS_COUNT.into()), u32::from(slot_of(name)), "{name:?} in {place}");
                 assert_eq!(hash << SLOT_BITS >> SLOT_BITS, plain_hash(part) >> SLOT_BITS);

@@ -191,6 +191,9 @@ pub(crate) const NOT_ROUTED: &str =
 /// The error of `RECORD DEL` in a ring in which some node lacks it.
 pub(crate) const RECORD_DEL_NOT_SHARED: &str =
     "ERR a node of this ring runs a release without RECORD DEL; upgrade all nodes before you delete a record";
+/// The error of a command on a long key in a ring in which some node could not read it.
+pub(crate) const LONG_KEYS_NOT_SHARED: &str =
+    "ERR a key has 2048 bytes at most while a node of this ring runs an older release; upgrade all nodes";
 /// The error of a job that has stored only some of its keys.
 pub(crate) const JOB_IN_PART: &str = "ERR a key could not be stored, so the job was executed in part; raise --memory_size";
 /// The answer to a request for a busy core. Clients match these words of Redis.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::key::{self, Encoding, Key, KeyBuffer, pins};
+use crate::key::{self, Encoding, Key, KeyScratch, pins};
 
 /// The pinned databases of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,8 +52,8 @@ impl Pinned {
     }
 
     /// Returns the key that a memcached or HTTP client means, and its database id. `None` if the key has no pinned prefix.
-    pub fn redirect<'b>(&self, key: &Key<'b>, buffer: &'b mut KeyBuffer) -> Option<(Key<'b>, u8)> {
-        let name = key::unescaped(key.decode(buffer)?.bytes);
+    pub fn redirect<'b>(&self, key: &Key<'b>, buffer: &'b mut KeyScratch) -> Option<(Key<'b>, u8)> {
+        let name = key::unescaped(key.decode_into(buffer)?.bytes);
         let place = pins::place_of(self.number_of(name)?);
         // A reply may repeat the key, and must do so in base64 again.
         let key = if key.encoding == Encoding::Base64 { key.base64_in(place) } else { Key::named(name, place) };
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn every_spelling_of_a_name_is_one_key() {
         for key in [Key::from_client(b"eu:1"), Key::from_percent(b"eu%3a1").unwrap(), Key::from_base64(b"ZXU6MQ==").unwrap()] {
-            let [mut name, mut stored] = [KeyBuffer::new(), KeyBuffer::new()];
+            let [mut name, mut stored] = [KeyScratch::new(), KeyScratch::new()];
             let (key, place) = pinned().redirect(&key, &mut name).unwrap();
-            assert_eq!((key::database_of(key.decode(&mut stored).unwrap().bytes), place), ((115, &b"eu:1"[..]), 115));
+            assert_eq!((key::database_of(key.decode_into(&mut stored).unwrap().bytes), place), ((115, &b"eu:1"[..]), 115));
         }
     }
 

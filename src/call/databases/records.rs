@@ -14,7 +14,7 @@
 use crate::call::Spec;
 use crate::call::words::split_first;
 use crate::command::{Call, Command, Value, Verb};
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyScratch, database_of};
 use crate::limits::KEY_BYTES_MAX;
 
 /// The name of a record.
@@ -74,11 +74,12 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the key of the record's tombstone.
-    pub fn tombstone(self, buffer: &mut KeyBuffer) -> Key<'_> {
-        let (tag, mut stored) = (self.tag(), KeyBuffer::new());
-        let tag = Key::in_database(&tag, self.place, &mut stored).map_or(&[][..], |key| key.bytes);
+    pub fn tombstone(self, buffer: &mut KeyScratch) -> Key<'_> {
+        let (tag, mut stored) = (self.tag(), KeyScratch::new());
+        let tag = Key::stored_name(&tag, self.place, &mut stored).map_or(&[][..], |key| key.bytes);
         buffer.clear();
-        buffer.extend(TOMBSTONE.iter().chain(tag).copied());
+        // A record's name is short.
+        _ = buffer.append(&TOMBSTONE).and_then(|()| buffer.append(tag));
         Key::new(buffer)
     }
 }

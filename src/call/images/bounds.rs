@@ -10,7 +10,7 @@ use arrayvec::ArrayVec;
 use super::{Form, Value};
 use crate::call::{Fault, Kind, Registry, Spec, batch, flag};
 use crate::command::Call;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 
 /// The memory that commands may add, as far as their words tell.
@@ -98,7 +98,7 @@ impl Bounds {
 
     /// Refuses a value that is too long for an item with this name.
     pub(super) fn check_item(&self, name: &[u8], value_bytes: usize) -> Result<(), Fault> {
-        let key_bytes = Key::in_database(name, self.database, &mut KeyBuffer::new()).map_or(0, |key| key.bytes.len());
+        let key_bytes = Key::stored_name(name, self.database, &mut KeyScratch::new()).map_or(0, |key| key.bytes.len());
         if limits::item_total_bytes(key_bytes, value_bytes) > self.item_bytes_max { Err(Fault::TooLarge) } else { Ok(()) }
     }
 }

@@ -19,7 +19,7 @@ use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::txn::same_tag::{self, Member};
 use crate::cluster::view::PeerId;
 use crate::command::{Command, Verb};
-use crate::key::{Key, KeyBuffer, KeyName, database_of, losers};
+use crate::key::{Key, KeyName, KeyScratch, database_of, losers};
 use crate::peer::frame::{self, Kind};
 use crate::txn::plan::Flow;
 
@@ -40,10 +40,10 @@ pub(in crate::cluster) fn fetch_losers(
         return 0;
     }
     with_plain_key(command, |key| {
-        let (mut buffer, mut count, moment) = (KeyBuffer::new(), 0, turn.moment());
-        let Some(key) = Key::in_database(key.bytes, losers::PLACE, &mut buffer) else { return 0 };
+        let (mut buffer, mut count, moment) = (KeyScratch::new(), 0, turn.moment());
+        let Some(key) = Key::stored_name(key.bytes, losers::PLACE, &mut buffer) else { return 0 };
         for &(node, link) in peers {
-            if !lacks_losers(turn, node) {
+            if !lacks_losers(turn, node) && turn.cluster.links.takes_key(node, key.bytes) {
                 let request = Request::new(link, Kind::Fetch, Purpose::Read(attempt, node));
                 turn.cluster.send(request, moment, |output| frame::write_key(&key, output));
                 count += 1;

@@ -88,7 +88,9 @@ fn pass(turn: &mut Turn<'_>, serial: u64, mut passing: Passing) -> Option<Passin
         let is_done = loser.is_empty() || store::add(turn, &key, loser, passing.since);
         return (!is_done).then_some(passing);
     };
-    match (turn.cluster.links.fit(node, loser.len()), open_link(turn, node, key.hash)) {
+    let links = &mut turn.cluster.links;
+    let fit = if links.takes_key(node, key.bytes) { links.fit(node, loser.len()) } else { Fit::TooLong };
+    match (fit, open_link(turn, node, key.hash)) {
         (Fit::TooLong, _) if judge.is_some() => loser.clear(),
         (Fit::TooLong, _) => {
             note_loss(turn, key.bytes, Loss::TooLarge);

@@ -14,7 +14,7 @@ use super::{Conflict, losers, replaced};
 use crate::call::databases::records::Record;
 use crate::cluster::Turn;
 use crate::engine::Covered;
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyScratch, database_of};
 use crate::version::Version;
 
 /// The last write of a key here. A delete of its record by this core counts as one.
@@ -79,6 +79,6 @@ fn on_delete_lost(turn: &mut Turn<'_>, key: &Key<'_>, own: OwnWrite) {
 /// Whether this core has given the delete of a key's record its version. Two nodes may have the same bits.
 fn is_own_delete(turn: &Turn<'_>, key: &Key<'_>, version: Version) -> bool {
     let taken =
-        |record: Record<'_>| turn.cluster.splits.taken.get(&record.tombstone(&mut KeyBuffer::new()).whole_hash()).copied();
+        |record: Record<'_>| turn.cluster.splits.taken.get(&record.tombstone(&mut KeyScratch::new()).whole_hash()).copied();
     turn.engine.may_have_given(version) && Record::of_key(key.bytes).and_then(taken) != Some(version)
 }

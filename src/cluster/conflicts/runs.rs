@@ -177,8 +177,10 @@ fn send(turn: &mut Turn<'_>, link: LinkId) {
         && let Some((key, run)) = queue.sealed.pop_front().or_else(|| queue.runs.pop_first())
     {
         *bytes -= bytes_of(&key);
-        run.write(&key, &mut queue.list);
-        queue.listed.push((key, run.last.version));
+        if turn.cluster.links.takes_key(node, &key) {
+            run.write(&key, &mut queue.list);
+            queue.listed.push((key, run.last.version));
+        }
     }
     queue.is_under_way = true;
     let list = queue.list.clone();
@@ -202,7 +204,7 @@ pub(super) const RUNS: u8 = 0x40;
 /// Memory of a run beside its key: entry, share of the tree, allocation.
 const RUN_BYTES: usize = 100;
 /// A list ends with the run that takes it to so many bytes.
-const LIST_BYTES: usize = limits::INLINE_VALUE_BYTES_MAX - limits::ITEM_KEY_BYTES_MAX - 64;
+const LIST_BYTES: usize = limits::INLINE_VALUE_BYTES_MAX - limits::SHORT_KEY_BYTES_MAX - 64;
 
 #[cfg(test)]
 mod tests {

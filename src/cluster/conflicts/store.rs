@@ -14,7 +14,7 @@ use crate::cluster::txn::same_tag;
 use crate::cluster::{Turn, replication};
 use crate::command::{Replica, Value};
 use crate::engine::Merge;
-use crate::key::{Key, KeyBuffer, KeyName, losers};
+use crate::key::{Key, KeyName, KeyScratch, losers};
 use crate::limits;
 use crate::time::{Expiry, Monotonic};
 
@@ -39,8 +39,8 @@ pub(super) fn add(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8], since: M
 }
 
 fn write(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8]) -> Result<(), Loss> {
-    let mut buffer = KeyBuffer::new();
-    let key = Key::in_database(subject.bytes, losers::PLACE, &mut buffer).ok_or(Loss::TooLarge)?;
+    let mut buffer = KeyScratch::new();
+    let key = Key::stored_name(subject.bytes, losers::PLACE, &mut buffer).ok_or(Loss::TooLarge)?;
     let mut list = turn.engine.read_losers(&key, turn.now).map_err(|_| Loss::Unreadable)?.unwrap_or_default();
     let version = read_all(loser).next().map_or(0, |sibling| sibling.version);
     // A write can lose twice, and its frame can come twice. A flush since the write would have removed it as a winner too.

@@ -65,6 +65,7 @@ use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{self, FoundFlags, Frame, FrameError};
 use crate::protocol::{self, Framing, Head};
+use crate::resp::errors::LONG_KEYS_NOT_SHARED;
 use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
 use crate::txn::lock_request::Claim;
@@ -155,7 +156,9 @@ pub(super) fn take(
         return false;
     }
     let id = insert(turn, origin, passage, command, framing, words);
-    if !matches!(command.verb, Verb::Get(_)) && passage.repeated_since.is_none() && may_run_at_once(turn, id, command) {
+    if turn.engine.peers.refuse_name(command.key.bytes) {
+        reply::fail(turn, id, Error::Line(LONG_KEYS_NOT_SHARED));
+    } else if !matches!(command.verb, Verb::Get(_)) && passage.repeated_since.is_none() && may_run_at_once(turn, id, command) {
         run_at_once(turn, id, &frame::Execute { command: *command, framing: framing.to_bytes(), words });
     } else {
         advance(turn, id);

@@ -15,7 +15,7 @@ use crate::cluster::reply::with_command;
 use crate::cluster::state::operations::OperationId;
 use crate::cluster::view::PeerId;
 use crate::command::{Effect, Error, Replica};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::peer::agreement::Feature;
 use crate::peer::frame;
 use crate::resp::errors::RECORD_DEL_NOT_SHARED;
@@ -48,7 +48,7 @@ pub(in crate::cluster) fn tombstone_for<'b>(
     turn: &Turn<'_>,
     (node, lacks): (Option<PeerId>, Option<Version>),
     key: &Key<'b>,
-    buffer: &'b mut KeyBuffer,
+    buffer: &'b mut KeyScratch,
 ) -> Option<Replica<'b>> {
     let (known, hints) = (turn.engine.record_deleted_at(key), &turn.cluster.hints);
     let lacking = node.filter(|&node| !hints.is_clean(node));

@@ -14,7 +14,7 @@
 //! Lives here: the format. Not here: writing and restoring the entries (`hint_log`).
 
 use crate::cluster::handoff::hints::Tail;
-use crate::key::{KeyBuffer, PARTITIONS_COUNT};
+use crate::key::PARTITIONS_COUNT;
 use crate::limits;
 use crate::peer::agreement::Kept;
 use crate::peer::frame::{FrameError, Reader};
@@ -105,7 +105,7 @@ impl<'a> Note<'a> {
         let is_in_bounds = usize::from(core) < limits::CORES_MAX
             && match note {
                 Self::Mark { partition, .. } => partition < PARTITIONS_COUNT,
-                Self::Hint { key, .. } => (1..=KeyBuffer::new().capacity()).contains(&key.len()),
+                Self::Hint { key, .. } => (1..=limits::ITEM_KEY_BYTES_MAX).contains(&key.len()),
                 Self::Own(_) | Self::Peer { .. } => true,
             };
         if is_in_bounds { Ok((core, note)) } else { Err(FrameError("a note beyond its bounds")) }

@@ -53,7 +53,7 @@ pub(super) fn ask(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     }
     let (moment, me, mut waiting_count) = (turn.moment(), turn.me(), 0);
     for owner in turn.owners(turn.bucket_of(key.hash)).into_iter().filter(|&owner| owner != me) {
-        if let Some(link) = turn.reach(owner, key.hash).link() {
+        if let Some(link) = turn.reach(owner, key.hash).link().filter(|_| turn.cluster.links.takes_key(owner, key.bytes)) {
             let request = Request::new(link, Kind::Fetch, Purpose::Unreadable(owner, key.bytes.into()));
             turn.cluster.send(request, moment, |output| frame::write_key(key, output));
             waiting_count += 1;

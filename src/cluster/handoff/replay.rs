@@ -102,7 +102,10 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
         let to = Destination::new(node, link, along).replayed(0);
         if send::send(turn, &plain, to, purpose).is_none() {
             // An item that was here and has gone must be a miss everywhere, not the owner's older value.
-            let gone = turn.engine.tombstone(plain, hint.version.previous(), turn.now);
+            let gone = match turn.cluster.links.takes_key(target, &key) {
+                true => turn.engine.tombstone(plain, hint.version.previous(), turn.now),
+                false => send::placeholder(turn, &key),
+            };
             let (moment, request) = (turn.moment(), Request::new(link, Kind::Put, purpose(gone.version)));
             turn.cluster.send(request.replayed(), moment, |output| frame::write_replica(&gone, along, output));
         }

@@ -268,9 +268,7 @@ impl Shipment {
         let Label { partition, uses, exempt, is_precious } = label;
         match replica.value {
             // `send` withholds the losers of conflicts from older releases.
-            Value::Bytes(value)
-                if value.len() <= frame::SMALL_VALUE_BYTES_MAX && !crate::key::losers::is_key(replica.key.bytes) =>
-            {
+            Value::Bytes(value) if frame::is_small(replica) && !crate::key::losers::is_key(replica.key.bytes) => {
                 let open = self.frames.iter().rposition(|parcel| parcel.link == link && parcel.copies.has_room(replica));
                 let open = open.unwrap_or_else(|| {
                     self.frames.push(Parcel { link, copies: Copies::default(), partitions: Vec::new(), precious: 0, bytes: 0 });

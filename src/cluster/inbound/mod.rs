@@ -34,7 +34,7 @@ use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash, heart
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Item, Reply, Value, Verb};
-use crate::key::{Encoding, KeyBuffer};
+use crate::key::{Encoding, KeyScratch};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
@@ -502,7 +502,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
             });
         }
         // The version that the requester lacks is gone from here: it must not take its own version for the newest.
-        None => match records::tombstone_for(turn, (from.node, lacks), &key, &mut KeyBuffer::new())
+        None => match records::tombstone_for(turn, (from.node, lacks), &key, &mut KeyScratch::new())
             .or_else(|| Some(turn.engine.tombstone(key, lacks?, turn.now)))
         {
             Some(replica) => {

@@ -302,6 +302,12 @@ impl Links {
         self.node(node).agreement.as_ref().map(|(agreement, _)| &**agreement)
     }
 
+    /// Whether a node can read a frame with this stored key. An older release would close the link.
+    #[inline]
+    pub(in crate::cluster) fn takes_key(&self, node: PeerId, key: &[u8]) -> bool {
+        key.len() <= limits::SHORT_KEY_BYTES_MAX || self.agreement(node).is_none_or(|other| other.has(Feature::LongKeys))
+    }
+
     /// Records the agreement from the handshake of a link that another node has opened.
     pub fn handle_agreement(&mut self, node: PeerId, identity: &Identity, agreement: &Arc<Agreement>) {
         let known = &mut self.nodes[node.index()];

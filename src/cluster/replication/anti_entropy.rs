@@ -246,6 +246,7 @@ fn step(turn: &mut Turn<'_>, walk: &mut Walk, lists: &mut Lists) -> Option<Curso
                 }
                 Aim::List(partitions) if replica.version <= walk.through => {
                     if partitions.get(&node).is_some_and(|partitions| partitions.contains(&partition))
+                        && links.takes_key(node, replica.key.bytes)
                         && let Reach::There(link) = links.reach(node, replica.key.hash, buckets, at)
                     {
                         lists.add(node, link, &replica);

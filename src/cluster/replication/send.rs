@@ -30,7 +30,7 @@ use super::backlog::{Backlog, Cursor, Delta};
 use super::commit;
 use crate::call;
 use crate::cluster::flash::replicas::OwnedDestination;
-use crate::cluster::links::{Fit, LinkId, Reach};
+use crate::cluster::links::{Fit, LinkId, Links, Reach};
 use crate::cluster::state::requests::{Moment, NewCopy, Purpose, Request};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, PeerRequest, Turn, flash};
@@ -213,14 +213,8 @@ fn send_at_once(
         && !crate::cluster::mistakes::planted!(turn.cluster.options, CopiesUnmarked);
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
-    let agreement = || turn.cluster.links.agreement(to.node);
-    let misrouted = name_if_misrouted(key.bytes).filter(|_| agreement().is_some_and(|other| other.misroutes_keys()));
-    let losers = || losers::subject_of(key.bytes).filter(|_| agreement().is_some_and(|other| !other.has(Feature::Losers)));
-    if let Some(name) = misrouted.or_else(losers) {
-        // That node cannot read the replica, and would reject it for ever, so the ring would never settle for its upgrade, or it
-        // would show losers as a key. It acknowledges a tombstone that deletes nothing instead.
-        let nothing = turn.engine.tombstone(Key::new(name), Version::NONE.next(), turn.now);
-        put(turn.cluster, &nothing, &Destination { along: Along::default(), ..to }, moment, purpose);
+    if let Some(name) = name_if_unreadable(&turn.cluster.links, to.node, key.bytes) {
+        send_unreadable(turn, (key, version), name, to, purpose);
         return Some(version);
     }
     let large = match replica.value {
@@ -269,6 +263,37 @@ fn send_at_once(
         _ => begin(turn, key, to, Whole { version, bytes }, purpose),
     }
     Some(version)
+}
+
+/// The name for a `placeholder`, if a node of an older release cannot read the replica of this key. It would reject the replica for
+/// ever, so the ring would never settle for its upgrade, or it would show losers as a key.
+#[inline]
+fn name_if_unreadable<'k>(links: &Links, node: PeerId, key: &'k [u8]) -> Option<&'k [u8]> {
+    let misrouted = name_if_misrouted(key).filter(|_| links.agreement(node).is_some_and(|other| other.misroutes_keys()));
+    let losers = || losers::subject_of(key).filter(|_| links.agreement(node).is_some_and(|other| !other.has(Feature::Losers)));
+    misrouted.or_else(losers).or_else(|| (!links.takes_key(node, key)).then_some(key))
+}
+
+/// Sends a placeholder in place of such a replica. A long key that may not be evicted stays owed to the node instead.
+#[cold]
+fn send_unreadable(
+    turn: &mut Turn<'_>,
+    (key, version): (&Key<'_>, Version),
+    name: &[u8],
+    to: Destination<'_>,
+    purpose: Purpose,
+) {
+    if !turn.cluster.links.takes_key(to.node, key.bytes) && turn.engine.is_precious(key) {
+        return withhold(turn, (key, version), &to, Fit::TooLong, vec![purpose]);
+    }
+    let (nothing, moment) = (placeholder(turn, name), turn.moment());
+    put(turn.cluster, &nothing, &Destination { along: Along::default(), ..to }, moment, purpose);
+}
+
+/// A tombstone that deletes nothing, which an older release acknowledges in place of a replica that it cannot read.
+pub(in crate::cluster) fn placeholder<'k>(turn: &Turn<'_>, name: &'k [u8]) -> Replica<'k> {
+    let name = &name[..name.len().min(crate::limits::SHORT_KEY_BYTES_MAX)];
+    turn.engine.tombstone(Key::new(name), Version::NONE.next(), turn.now)
 }
 
 /// Adds the last command's delta to the backlog, if its collection is long.
@@ -324,9 +349,8 @@ fn put(
     moment: Moment,
     purpose: Purpose,
 ) -> Option<Version> {
-    let is_small = matches!(replica.value, Value::Bytes(value) if value.len() <= frame::SMALL_VALUE_BYTES_MAX);
     if let Purpose::Copy(attempt, _) = purpose
-        && is_small
+        && frame::is_small(replica)
         && !to.is_marked
         && cluster.links.takes_batched_copies(to.link)
     {

@@ -137,7 +137,8 @@ pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
 
 /// Adds an entry to the report for a node.
 fn report(turn: &mut Turn<'_>, node: PeerId, entry: &Entry<'_>, reports: &mut Vec<Report>) -> Result<(), NotNow> {
-    let Some(link) = link_for(turn, node, entry.key.hash)? else { return Ok(()) };
+    let link = link_for(turn, node, entry.key.hash)?;
+    let Some(link) = link.filter(|_| turn.cluster.links.takes_key(node, entry.key.bytes)) else { return Ok(()) };
     let open = reports.iter().rposition(|report| report.link == link && report.list.len() < frame::VERSIONS_BYTES_MAX);
     let open = open.unwrap_or_else(|| {
         reports.push(Report { link, list: Vec::new() });

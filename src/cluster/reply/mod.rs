@@ -21,7 +21,7 @@ use super::state::operations::{OperationId, StoredCommand};
 use super::{Cluster, Turn};
 use crate::call::databases::records::Record;
 use crate::command::{Command, Error, Reply};
-use crate::key::{Encoding, Key, KeyBuffer};
+use crate::key::{Encoding, Key, KeyScratch};
 use crate::peer::frame;
 use crate::protocol::{self, Framing, Head};
 use crate::version::Version;
@@ -164,13 +164,13 @@ pub(super) fn restore_command(turn: &mut Turn<'_>, id: OperationId, stored: Stor
 /// Calls `with` with the key in plain bytes. For the delete of a record, that is the key of its tombstone.
 pub(super) fn with_plain_key<T>(command: &Command<'_>, with: impl FnOnce(&Key<'_>) -> T) -> T {
     if let Some(record) = Record::deleted_by(command) {
-        return with(&record.tombstone(&mut KeyBuffer::new()));
+        return with(&record.tombstone(&mut KeyScratch::new()));
     }
     if command.key.encoding == Encoding::Plain {
         return with(&command.key);
     }
-    let mut buffer = KeyBuffer::new();
-    match command.key.decode(&mut buffer) {
+    let mut buffer = KeyScratch::new();
+    match command.key.decode_into(&mut buffer) {
         Some(key) => with(&key),
         None => with(&command.key),
     }

@@ -29,7 +29,7 @@ use crate::cluster::state::operations::OperationId;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Origin, PeerRequest, Turn};
 use crate::command::{Command, Error, Verb};
-use crate::key::{Key, KeyBuffer, KeyName};
+use crate::key::{Key, KeyName, KeyScratch};
 use crate::peer::agreement::Feature;
 use crate::resp::errors::LOST_REPLY;
 use crate::time::{Monotonic, Timestamp};
@@ -178,7 +178,7 @@ pub(in crate::cluster) fn is_late_pop(turn: &mut Turn<'_>, id: OperationId) -> b
         let seen = Timestamp { unix_ms: Claim::client_seen(execute.words)?.unix_ms.saturating_add(Timestamp::ROUNDING_MS) };
         let names = plan::flows(turn.engine.registry(), &execute.command.value.joined());
         Some(names.keys().any(|KeyName { database, name }| {
-            Key::in_database(name, *database, &mut KeyBuffer::new())
+            Key::stored_name(name, *database, &mut KeyScratch::new())
                 .is_some_and(|key| turn.engine.may_be_created_after(&key, seen, turn.now))
         }))
     });

@@ -27,7 +27,7 @@ use crate::cluster::state::operations::{NewOperation, OpState, OperationId, Pass
 use crate::cluster::{Origin, Turn, conflicts, flash};
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::engine::Touches;
-use crate::key::{Key, KeyBuffer, KeyName};
+use crate::key::{Key, KeyName, KeyScratch};
 use crate::limits;
 use crate::protocol::{self, Framing, Head, resp};
 use crate::resp::errors::NOT_COPIED;
@@ -100,8 +100,8 @@ pub(in crate::cluster) fn admit(
     let flows = with_command(turn, id, |turn, execute| plan::flows(turn.engine.registry(), &execute.command.value.joined()))?;
     let mut members = Vec::with_capacity(flows.len());
     for (name, flow) in flows {
-        let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(&name.name, name.database, &mut buffer).filter(|key| key.hash == hash)?;
+        let mut buffer = KeyScratch::new();
+        let key = Key::stored_name(&name.name, name.database, &mut buffer).filter(|key| key.hash == hash)?;
         let key_hash = key.whole_hash();
         // The holder then locks the keys one by one, and each lock waits for the other owners.
         if turn.engine.has_stubs() && key_hash != own_key_hash && flash::commands::awaits_other_owners(turn, &key) {
@@ -198,7 +198,7 @@ fn copy_members(turn: &mut Turn<'_>, group: &mut Group, members: &[Member]) {
             continue;
         };
         if conflicts::may_stand_in(turn)
-            && let Some(key) = Key::in_database(&member.name.name, member.name.database, &mut KeyBuffer::new())
+            && let Some(key) = Key::stored_name(&member.name.name, member.name.database, &mut KeyScratch::new())
         {
             conflicts::on_written(turn, &key, member.version.unwrap_or_default());
         }
@@ -218,8 +218,8 @@ fn copy_members(turn: &mut Turn<'_>, group: &mut Group, members: &[Member]) {
 
 /// The new version of a key that the group has written, and whether its replica takes several frames.
 fn written(turn: &mut Turn<'_>, member: &Member) -> Option<(Version, bool)> {
-    let mut buffer = KeyBuffer::new();
-    let key = Key::in_database(&member.name.name, member.name.database, &mut buffer)?;
+    let mut buffer = KeyScratch::new();
+    let key = Key::stored_name(&member.name.name, member.name.database, &mut buffer)?;
     let (version, is_apart) = turn.engine.header_of(&key, turn.now).map(|copy| (copy.version, send::is_apart(&copy)))?;
     (Some(version) != member.version).then(|| (version, is_apart && turn.engine.changes_to(version).is_none()))
 }

@@ -109,7 +109,7 @@ fn look_at_watched(turn: &mut Turn<'_>) {
         }
         match saver {
             Saver::Me => turn.engine.take_over_entry(&key),
-            Saver::Node(link) if may_ask(turn, link) => {
+            Saver::Node(link) if may_ask(turn, link, &key) => {
                 let list = lists.entry(link.0).or_default();
                 frame::write_version_of(&key, change.version, list);
                 if list.len() > LIST_BYTES {
@@ -122,10 +122,12 @@ fn look_at_watched(turn: &mut Turn<'_>) {
     lists.into_iter().filter(|(_, list)| !list.is_empty()).for_each(|(link, list)| ask(turn, LinkId(link), list));
 }
 
-fn may_ask(turn: &Turn<'_>, link: LinkId) -> bool {
+fn may_ask(turn: &Turn<'_>, link: LinkId, key: &[u8]) -> bool {
     let links = &turn.cluster.links;
-    let agreement = links.agreement(links.link(link).node);
-    agreement.is_some_and(|agreement| agreement.has(Feature::Unsaved)) && turn.cluster.requests.has_room(links, link)
+    let node = links.link(link).node;
+    links.agreement(node).is_some_and(|agreement| agreement.has(Feature::Unsaved))
+        && links.takes_key(node, key)
+        && turn.cluster.requests.has_room(links, link)
 }
 
 fn ask(turn: &mut Turn<'_>, link: LinkId, list: Vec<u8>) {
@@ -186,7 +188,7 @@ pub(in crate::cluster) fn on_answer(turn: &mut Turn<'_>, link: LinkId, mut list:
 fn send_again(turn: &mut Turn<'_>, link: LinkId, change: &Update) {
     let (replica, moment, node) =
         (change.replica(turn.engine.early_ms_of(change), turn.now), turn.moment(), turn.cluster.links.link(link).node);
-    if turn.cluster.links.fit(node, replica.value.len()) == Fit::Fits && may_ask(turn, link) {
+    if turn.cluster.links.fit(node, replica.value.len()) == Fit::Fits && may_ask(turn, link, replica.key.bytes) {
         let request = Request::with_value(link, Kind::Put, replica.value, Purpose::Repair);
         turn.cluster.send(request, moment, |output| frame::write_marked(&replica, Along::default(), true, output));
     }
@@ -242,7 +244,7 @@ const DONE: u8 = 1;
 const UNKNOWN: u8 = 2;
 const OVERTAKEN: u8 = 3;
 /// A list ends with the key that takes it beyond this many bytes.
-const LIST_BYTES: usize = limits::INLINE_VALUE_BYTES_MAX - limits::ITEM_KEY_BYTES_MAX - 16;
+const LIST_BYTES: usize = limits::INLINE_VALUE_BYTES_MAX - limits::SHORT_KEY_BYTES_MAX - 16;
 /// Most batches that one turn tries to make.
 const LOOKS_MAX: usize = 64;
 /// Retry interval of an entry whose coordinator is uncertain, in milliseconds. Shorter than a lease, which is the time for which

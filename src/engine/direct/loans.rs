@@ -11,7 +11,7 @@
 
 use crate::command::{Call, Command, Verb};
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 
 /// The facts that the owner and its borrowers tell each other.
 #[derive(Default)]
@@ -82,12 +82,12 @@ impl Engine {
 
     fn touches_little(&self, command: &Command<'_>) -> bool {
         let fits = |key: Key<'_>| self.stored_bytes(&key) + command.value.len() <= BRIEF_BYTES_MAX;
-        command.key.decode(&mut KeyBuffer::new()).is_some_and(fits)
+        command.key.decode_into(&mut KeyScratch::new()).is_some_and(fits)
     }
 
     /// The memory of a key's item; 0 if there is none.
     pub(crate) fn bytes_of_name(&self, name: &[u8], database: u8) -> usize {
-        Key::in_database(name, database, &mut KeyBuffer::new()).map_or(0, |key| self.stored_bytes(&key))
+        Key::stored_name(name, database, &mut KeyScratch::new()).map_or(0, |key| self.stored_bytes(&key))
     }
 
     /// The same for a stored key.

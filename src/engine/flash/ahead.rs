@@ -11,7 +11,7 @@ use super::calls::{Wanted, with_bytes};
 use super::reads;
 use crate::command::{Command, Store, StoreMode, Verb};
 use crate::engine::{Engine, is_wide};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 
 impl Engine {
     /// Begins the reads that a waiting command will need. A get needs none: its read is deferred.
@@ -55,7 +55,7 @@ impl Engine {
     /// Whether the value of a client's key lies only on flash.
     #[inline]
     pub(crate) fn is_key_cold(&self, key: &Key<'_>) -> bool {
-        self.has_stubs() && self.find_stub(&key.stored(&mut KeyBuffer::new())).is_some()
+        self.has_stubs() && self.find_stub(&key.stored(&mut KeyScratch::new())).is_some()
     }
 
     /// Whether the value of a key lies only on flash.
@@ -64,7 +64,7 @@ impl Engine {
     }
 
     pub(super) fn find_named_stub(&self, name: &[u8], database: u8) -> Option<ColdItem> {
-        self.has_stubs().then(|| self.find_stub(&Key::in_database(name, database, &mut KeyBuffer::new())?))?
+        self.has_stubs().then(|| self.find_stub(&Key::stored_name(name, database, &mut KeyScratch::new())?))?
     }
 
     /// Whether a key may be lent without its value to commands that change its expiry. An item that ends during the loan could
@@ -82,7 +82,7 @@ impl Engine {
             match command.verb {
                 Verb::Call(call) if !call.is_queued => with_bytes(command.value, |words| wanted.add_call(self, call, words)),
                 Verb::Arithmetic(_) | Verb::Store(Store { mode: StoreMode::Append | StoreMode::Prepend, .. }) => {
-                    wanted.add(command.key.decode(&mut KeyBuffer::new()).and_then(|key| self.find_stub(&key)));
+                    wanted.add(command.key.decode_into(&mut KeyScratch::new()).and_then(|key| self.find_stub(&key)));
                 }
                 _ => {}
             }

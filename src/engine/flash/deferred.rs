@@ -21,7 +21,7 @@ use crate::call::{Deadline, Fault, Kind, flag};
 use crate::command::{Command, Error, Item, Reply, Value, Verb};
 use crate::engine::upstream::loads::Waiter;
 use crate::engine::{Engine, Request};
-use crate::key::{KeyBuffer, database_of};
+use crate::key::{KeyScratch, database_of};
 use crate::limits;
 use crate::time::{Expiry, Monotonic, Timestamp};
 
@@ -97,8 +97,9 @@ impl Engine {
         command: &Command<'_>,
         needs_bytes: impl FnOnce(&Item<'_>) -> bool,
     ) -> Option<bool> {
-        let mut buffer = KeyBuffer::new();
-        let key = command.key.decode(&mut buffer).filter(|key| self.may_defer(command) && !self.has_upstream(key.bytes))?;
+        let mut buffer = KeyScratch::new();
+        let key =
+            command.key.decode_into(&mut buffer).filter(|key| self.may_defer(command) && !self.has_upstream(key.bytes))?;
         let item = self.find_stub(&key)?;
         let slot = self.index.slot(item.found.place);
         let needs_bytes = matches!(command.verb, Verb::Call(_)) || needs_bytes(&self.item(slot, self.now.seconds()));
@@ -215,9 +216,9 @@ impl Engine {
         }
         match (request.command.verb, request.command.value, entry.value()) {
             (Verb::Call(call), Value::Bytes(words), value) => {
-                let (mut images, mut buffer) = (Images::default(), KeyBuffer::new());
+                let (mut images, mut buffer) = (Images::default(), KeyScratch::new());
                 images.now_ms = now.unix_ms;
-                if let Some(key) = request.command.key.decode(&mut buffer) {
+                if let Some(key) = request.command.key.decode_into(&mut buffer) {
                     images.bring(database_of(key.bytes).1, value.map(|value| header.image_of(value)));
                 }
                 self.answer.clear();

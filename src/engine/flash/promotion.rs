@@ -13,7 +13,7 @@ use crate::command::{Replica, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
 use crate::engine::store::write::{Source, Write};
-use crate::key::KeyBuffer;
+use crate::key::KeyScratch;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -111,7 +111,7 @@ impl Engine {
 
     fn exchange_stub(&mut self, promotion: Promotion, source: Source<'_>, now: Timestamp) -> Option<()> {
         let Promotion { hash, address, is_copy_sound } = promotion;
-        let (mut key, refused_count) = (KeyBuffer::new(), self.statistics.out_of_memory);
+        let refused_count = self.statistics.out_of_memory;
         for _ in 0..TRIES_MAX {
             let found = self.find_address(hash, address)?;
             let record = self.log.record(found.location);
@@ -121,8 +121,7 @@ impl Engine {
                 // The log gets the value again, because its place on flash is given up.
                 self.may_write().ok()?;
             }
-            key.clear();
-            key.try_extend_from_slice(record.key()).ok()?;
+            let key = KeyScratch::of(record.key());
             let replica = Replica { value: Value::EMPTY, ..self.replica_at(found.location) };
             let written = self.write_again(&Write::new(&key, hash, Some(found), source).like(&replica), now);
             // No client was refused.

@@ -28,7 +28,7 @@ use crate::engine::store::index::Slot;
 use crate::engine::store::item::{self, Record, Shape};
 use crate::engine::store::segment::{Location, Queue};
 use crate::engine::store::write::Write;
-use crate::key::KeyBuffer;
+use crate::key::KeyScratch;
 use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
@@ -63,12 +63,12 @@ pub(crate) struct SpillRule {
 }
 
 impl SpillRule {
-    /// Whether a value is of a kind for the tier. The packed form of a structure must do wherever an item does, under any name, and
+    /// Whether a value is of a kind for the tier. The packed form of a structure must do wherever an item does, under any short name, and
     /// the structure that a write builds from it must stay within the bound of collections.
-    pub fn takes(self, kind: Kind, value: Value<'_>) -> bool {
+    pub fn takes(self, key: &[u8], kind: Kind, value: Value<'_>) -> bool {
         let Value::Large(large) = value else { return true };
         matches!(kind, Kind::HASH | Kind::EXPIRING_HASH | Kind::LIST | Kind::SET | Kind::ZSET)
-            && limits::item_total_bytes(limits::ITEM_KEY_BYTES_MAX, large.packed_bytes()) <= self.item_bytes_max
+            && limits::item_total_bytes(key.len().max(limits::SHORT_KEY_BYTES_MAX), large.packed_bytes()) <= self.item_bytes_max
             && (self.structure_bytes_min..=limits::SPILLED_COLLECTION_BYTES_MAX).contains(&large.packed_bytes())
             && large.footprint_bytes() <= self.collection_bytes_max / 4 * 3
     }
@@ -181,7 +181,7 @@ impl Engine {
         // Background work reads the values that go to an upstream.
         !matches!(value, Value::Dropped { .. })
             && (flash.options.value_bytes_min.max(1)..=flash.holdings.regions.value_bytes_max()).contains(&value.len())
-            && self.spill_rule().takes(record.typing().kind, value)
+            && self.spill_rule().takes(record.key(), record.typing().kind, value)
             && !self.is_saved(record.key())
     }
 
@@ -284,9 +284,7 @@ impl Engine {
         let (record, payload) = (self.log.record(found.location), stub.encode());
         let (queue, group) = (self.queue_of(found.location).cold(), self.log.extent(self.log.extent_of(found.location)).group);
         let shape = Shape { value_bytes: payload.len(), extended: true, ..record.exact_shape() };
-        let (stamp, mut key) = (record.stamp(), KeyBuffer::new());
-        // No record has a key that is too long for the buffer.
-        _ = key.try_extend_from_slice(record.key());
+        let (stamp, key) = (record.stamp(), KeyScratch::of(record.key()));
         let target = self.log.append(queue, group, shape.record_bytes(), stamp.expiry, stamp.version);
         let room = self.log.room_mut(target, shape.record_bytes());
         shape.write(room, &key, stamp);

@@ -13,7 +13,7 @@ use crate::call::{Event, batch, flag};
 use crate::command::{Call, Command, Reply, StoreMode, Verb};
 use crate::engine::store::segment::Location;
 use crate::engine::{Engine, Invalidated, Wanted};
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyScratch, database_of};
 use crate::limits;
 use crate::routing::Reader;
 use crate::time::{Exptime, Timestamp};
@@ -202,8 +202,8 @@ impl Engine {
     /// Remembers that a client has read a key.
     pub fn note_read(&mut self, name: &[u8], database: u8, reader: Reader) {
         let bytes_max = self.share_bytes() / limits::READERS_PART;
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(name, database, &mut buffer) else { return };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = Key::stored_name(name, database, &mut buffer) else { return };
         self.listeners.note_read(&key, reader, bytes_max, &self.arena, &mut self.random);
     }
 

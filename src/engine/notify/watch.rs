@@ -5,7 +5,7 @@
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::engine::store::index::Slot;
-use crate::key::{Key, KeyBuffer, unescaped};
+use crate::key::{Key, KeyScratch, unescaped};
 use crate::observe::events::{Batch, Events, Kinds, Lookup, What};
 use crate::observe::{ItemBefore, Observer};
 use crate::time::Timestamp;
@@ -61,8 +61,8 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = key.decode(&mut buffer) else { return ItemBefore::default() };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = key.decode_into(&mut buffer) else { return ItemBefore::default() };
         let log = &self.log;
         let place = self.index.find(self.index.hash(&key), |location| log.record(location).key() == key.bytes);
         let Some(place) = place else { return ItemBefore::default() };

@@ -34,7 +34,7 @@ use super::{Cursor, Engine, Merge, Replication, Used};
 use crate::call::Kind;
 use crate::call::databases::records;
 use crate::command::{Replica, Reply, Typing, Value};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -575,9 +575,7 @@ impl Engine {
             false => Some(self.tombstone_expiry(Timestamp::from_seconds(now.0))),
         };
         let Some(expiry) = expiry else { return false };
-        let mut key = KeyBuffer::new();
-        // No record has a key that is too long for the buffer.
-        _ = key.try_extend_from_slice(record.key());
+        let key = KeyScratch::of(record.key());
         let type_field = TypeField::new(Typing::default(), key.len());
         let shape = Shape { key_bytes: key.len(), type_field, tombstone: true, ..Shape::default() };
         let bytes = shape.record_bytes();
@@ -623,9 +621,19 @@ pub(crate) struct Peers {
     pub refuses_streams: bool,
     /// Another node could not keep the replica of a hash whose fields expire.
     pub refuses_field_expiry: bool,
+    /// Another node could not read a name above `limits::SHORT_NAME_BYTES_MAX`.
+    pub refuses_long_keys: bool,
     pub contested: Contested,
     /// For the pops of other nodes, which may arrive late.
     creations: creations::Creations,
+}
+
+impl Peers {
+    /// Whether commands on a key of this name must fail with `LONG_KEYS_NOT_SHARED`.
+    #[inline]
+    pub fn refuse_name(&self, name: &[u8]) -> bool {
+        name.len() > crate::limits::SHORT_NAME_BYTES_MAX && self.refuses_long_keys
+    }
 }
 
 /// The keys that the other side of a network split may be writing now.

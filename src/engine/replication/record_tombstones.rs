@@ -28,7 +28,7 @@ use crate::engine::eviction::crawler::TICK_LINES;
 use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Engine, Merge};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits::KEY_BYTES_MAX;
 use crate::time::Timestamp;
 use crate::version::Version;
@@ -154,7 +154,7 @@ impl Engine {
     /// The version of a record's last delete. None unless its tombstone has this routing hash: in most databases
     /// the key `R` has another one.
     fn deleted_at(&self, record: Record<'_>, hash: u64) -> Version {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = record.tombstone(&mut buffer);
         if key.hash != hash {
             return Version::NONE;
@@ -202,7 +202,7 @@ impl Engine {
         self.observe(Version::from_bits(version.bits() + VERSIONS_GAP));
         let version = self.new_version(now);
         if self.options.replication.is_some() {
-            self.put_tombstone(&record.tombstone(&mut KeyBuffer::new()), version, now).map_err(Refusal::fault)?;
+            self.put_tombstone(&record.tombstone(&mut KeyScratch::new()), version, now).map_err(Refusal::fault)?;
         }
         self.remove_record(record, version, now);
         self.written = Some(version);
@@ -242,7 +242,7 @@ impl Engine {
     }
 
     fn remove_record(&mut self, record: Record<'_>, version: Version, now: Timestamp) {
-        let (mut buffer, mut named) = (KeyBuffer::new(), KeyBuffer::new());
+        let (mut buffer, mut named) = (KeyScratch::new(), KeyScratch::new());
         let tombstone = record.tombstone(&mut buffer);
         self.note_cover(tombstone.bytes, version);
         self.cover(record, version);
@@ -252,7 +252,7 @@ impl Engine {
         if self.near.is_on() {
             self.tell_readers_of(tombstone.hash, 0..=u64::MAX);
         }
-        let Some(key) = Key::in_database(record.name, record.place, &mut named).filter(|key| key.hash == tombstone.hash) else {
+        let Some(key) = Key::stored_name(record.name, record.place, &mut named).filter(|key| key.hash == tombstone.hash) else {
             return;
         };
         let hash = self.index.hash(&key);

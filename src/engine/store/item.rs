@@ -6,7 +6,7 @@
 //!
 //!   word  = value length 19 bits | has a type 1 | key length 8 bits | has client flags 1 | has CAS 1 | value is an extent 1 | tombstone 1
 //!   marks = stale 1 | token sent 1 | seconds from writing to last use 14 bits
-//!   type  = kind 8 bits | milliseconds before the expiry at which the item ends 10 | key length beyond 255 12 | room 2       if one is not 0
+//!   type  = kind 8 bits | milliseconds before the expiry at which the item ends 10 | more key length 12 | room 2             if one is not 0
 //!
 //!   room  = none                       behind                         in front
 //!           | .. key | value | 0..1 |  | .. key | value | idle ... |  | .. key | idle ... | value |
@@ -18,7 +18,7 @@
 //! instead, then the numbers of its pages if it has any, and the bytes after the last whole page. If the value is on flash, the record
 //! has the same bit, and holds a `flash::Stub`.
 //!
-//! Redis keys may be longer than the word can express. The excess length is in the type field, which other records lack: so long
+//! Redis keys may be longer than the word can express. The type field, which other records lack, adds steps of 16 bytes: so long
 //! keys cost short ones neither bytes nor time.
 //!
 //! A record with room has spare capacity: its length is rounded up to one of four steps between two powers of two. So its length
@@ -69,7 +69,7 @@ impl TypeField {
     /// The type field of an item with a key of this length.
     #[inline]
     pub fn new(typing: Typing, key_bytes: usize) -> Self {
-        let key_more = key_bytes.saturating_sub(KEY_MASK as usize) as u32;
+        let key_more = key_bytes.saturating_sub(KEY_MASK as usize).div_ceil(KEY_STEP_BYTES) as u32;
         Self(u32::from(typing.kind.0) | (u32::from(typing.early_ms) & EARLY_MASK) << EARLY_SHIFT | key_more << KEY_MORE_SHIFT)
     }
 
@@ -97,7 +97,7 @@ impl TypeField {
     /// Length of the key beyond the length in the word.
     #[inline]
     fn key_more(self) -> usize {
-        (self.0 >> KEY_MORE_SHIFT & KEY_MORE_MASK) as usize
+        (self.0 >> KEY_MORE_SHIFT & KEY_MORE_MASK) as usize * KEY_STEP_BYTES
     }
 }
 
@@ -137,9 +137,9 @@ impl Shape {
     #[inline]
     pub fn write(&self, record: &mut [u8], key: &[u8], stamp: Stamp) {
         debug_assert!(key.len() == self.key_bytes && self.value_bytes <= VALUE_BYTES_MAX);
-        debug_assert_eq!(self.type_field.key_more(), key.len().saturating_sub(KEY_MASK as usize));
+        debug_assert!(key.len() - self.type_field.key_more() <= KEY_MASK as usize);
         let word = self.value_bytes as u32
-            | (self.key_bytes as u32).min(KEY_MASK) << KEY_SHIFT
+            | ((self.key_bytes - self.type_field.key_more()) as u32) << KEY_SHIFT
             | if self.client_flags != 0 { FLAGS_BIT } else { 0 }
             | if self.cas_override.is_some() { CAS_BIT } else { 0 }
             | if self.type_field.0 != 0 { TYPE_BIT } else { 0 }
@@ -757,13 +757,14 @@ const EARLY_SHIFT: u32 = 8;
 const EARLY_MASK: u32 = (1 << 10) - 1;
 const KEY_MORE_SHIFT: u32 = 18;
 const KEY_MORE_MASK: u32 = (1 << 12) - 1;
+const KEY_STEP_BYTES: usize = 16;
 const ROOM_SHIFT: u32 = 30;
 /// Number of lengths between two powers of two for records with spare capacity.
 const ROOMS_PER_DOUBLING: usize = 4;
 /// Shorter records get no spare capacity: they are many, and copying one takes no longer than checking its capacity.
 pub(super) const ROOMY_BYTES_MIN: usize = 256;
 
-const _: () = assert!(crate::limits::ITEM_KEY_BYTES_MAX - KEY_MASK as usize <= KEY_MORE_MASK as usize);
+const _: () = assert!(crate::limits::ITEM_KEY_BYTES_MAX - KEY_MASK as usize <= KEY_MORE_MASK as usize * KEY_STEP_BYTES);
 const _: () = assert!(Kind::STRING.0 == 0);
 const _: () = assert!(CAS_BIT == 2 * FLAGS_BIT);
 const _: () = assert!(crate::limits::SEGMENT_BYTES_MAX / crate::limits::RECORDS_PER_SEGMENT_MIN <= VALUE_BYTES_MAX);
@@ -774,7 +775,7 @@ mod tests {
     use crate::time::Timestamp;
 
     /// Key lengths around the largest that the word can express, and the longest.
-    const KEYS_BYTES: [usize; 7] = [0, 3, 250, 254, 255, 256, crate::limits::ITEM_KEY_BYTES_MAX];
+    const KEYS_BYTES: [usize; 9] = [0, 3, 250, 254, 255, 256, 271, 272, crate::limits::ITEM_KEY_BYTES_MAX];
 
     #[test]
     fn what_is_written_is_read_again_whatever_fields_are_set() {

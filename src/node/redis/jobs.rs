@@ -12,7 +12,7 @@ use super::keyspace::Keyspace;
 use super::{Done, RedisState};
 use crate::call::Answer;
 use crate::call::jobs::Jobs;
-use crate::key::{Key, KeyBuffer, NAME_REFUSED};
+use crate::key::{Key, KeyScratch, NAME_REFUSED};
 use crate::node::control::Cores;
 use crate::node::control::rpc::{PeerReply, Request};
 use crate::node::options::Options;
@@ -46,8 +46,8 @@ impl Homes {
 
     /// Answers for a name in the database at this place.
     pub fn answer(&self, place: u8, name: &[u8], answer: &mut Answer<'_>) -> Done {
-        let (cores, mut buffer) = (&self.keyspace.cores, KeyBuffer::new());
-        let key = Key::in_database(name, place, &mut buffer).ok_or(NAME_REFUSED)?;
+        let (cores, mut buffer) = (&self.keyspace.cores, KeyScratch::new());
+        let key = Key::stored_name(name, place, &mut buffer).ok_or(NAME_REFUSED)?;
         let (id, address, note) = match self.keyspace.published.view() {
             Some(view) => {
                 let id = whereabouts(&view, cores, &self.options, key.bytes).served_by;

@@ -7,7 +7,7 @@ use super::survey::{dirty_count, link_state};
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
-use crate::key::{self, Key, KeyBuffer};
+use crate::key::{self, Key, KeyScratch};
 use crate::node::control::Cores;
 use crate::node::control::figures::Lines;
 use crate::node::options::Options;
@@ -146,8 +146,8 @@ pub fn whereabouts(view: &View, cores: &Cores, options: &Options, key: &[u8]) ->
 /// `stats where KEY`.
 pub fn stats_where(view: &View, cores: &Cores, options: &Options, key: &[u8]) -> Lines {
     // The asker is a memcached client: a prefix leads its key into a pinned database.
-    let (number, mut buffer) = (cores.shared.databases.pinned.number_of(key), KeyBuffer::new());
-    let stored = number.and_then(|number| Key::in_database(key, key::pins::place_of(number), &mut buffer));
+    let (number, mut buffer) = (cores.shared.databases.pinned.number_of(key), KeyScratch::new());
+    let stored = number.and_then(|number| Key::stored_name(key, key::pins::place_of(number), &mut buffer));
     let place = whereabouts(view, cores, options, stored.map_or(key, |key| key.bytes));
     let mut lines: Lines = vec![
         ("hash".into(), format!("{:016x}", place.hash)),

@@ -236,7 +236,7 @@ fn resident_bytes(engine: &mut Engine, now: Timestamp) -> u64 {
     let (mut count, mut bytes, rule) = (0, 0, engine.spill_rule());
     engine.walk_copies(Cursor::default(), now, SAMPLE_ITEMS, &mut |item| {
         let value_bytes = item.value.len() as u64;
-        let stays = !rule.takes(item.typing.kind, item.value) || value_bytes < SPILLED_BYTES_MIN;
+        let stays = !rule.takes(item.key.bytes, item.typing.kind, item.value) || value_bytes < SPILLED_BYTES_MIN;
         count += u64::from(!item.tombstone);
         bytes += RECORD_BYTES + item.key.bytes.len() as u64 + if stays { value_bytes } else { STUB_BYTES };
     });

@@ -82,6 +82,8 @@ pub(in crate::ordered) struct Host {
     pub is_disk_short: bool,
     /// See `Keys::refuses_field_expiry`.
     pub refuses_field_expiry: bool,
+    /// See `Peers::refuses_long_keys`.
+    pub refuses_long_keys: bool,
     /// A buffer for encoding replies.
     pub scratch: Buffer,
     /// The time at which the scripts so far will amount to half of the thread's time.

@@ -16,7 +16,7 @@ use arrayvec::ArrayVec;
 
 use super::{Along, Frame, FrameError, Horizon, Kind, Put, PutDone, PutDoneFlags, Reader, read_replica, write_replica};
 use crate::command::{Replica, Value};
-use crate::limits::INLINE_VALUE_BYTES_MAX;
+use crate::limits::{INLINE_VALUE_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use crate::version::Version;
 
 /// Copies of one frame, at most: as many as its answer has bits.
@@ -53,6 +53,13 @@ impl Copies {
     pub fn bytes(&self) -> &[u8] {
         &self.list
     }
+}
+
+/// Whether a copy may share a frame with others.
+#[inline]
+pub(crate) fn is_small(replica: &Replica<'_>) -> bool {
+    matches!(replica.value, Value::Bytes(value) if value.len() <= SMALL_VALUE_BYTES_MAX)
+        && replica.key.bytes.len() <= SHORT_KEY_BYTES_MAX
 }
 
 /// The most bytes that a copy takes among others.
@@ -297,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_frame_of_the_longest_copies_keeps_its_bound() {
-        for (key_bytes, count) in [(0, 7), (250, 7), (ITEM_KEY_BYTES_MAX, 3)] {
+        for (key_bytes, count) in [(0, 7), (250, 7), (SHORT_KEY_BYTES_MAX, 3)] {
             let (mut copies, key, value) = (Copies::default(), vec![b'k'; key_bytes], [b'v'; SMALL_VALUE_BYTES_MAX]);
             while copies.has_room(&replica(&key, &value)) {
                 copies.push(&replica(&key, &value), Along { exempt: true, ..Along::default() }, 0);

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Frame, FrameError, Horizon, Kind, Reader, read_key};
 use crate::key::{Key, PARTITIONS_COUNT};
-use crate::limits::{INLINE_VALUE_BYTES_MAX, ITEM_KEY_BYTES_MAX};
+use crate::limits::{INLINE_VALUE_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use crate::version::Version;
 
 /// The digest of a node's items in a partition: equal where two nodes have the same versions of the same keys.
@@ -37,7 +37,7 @@ impl Digest {
 /// Digests of one frame, at most.
 pub const DIGESTS_COUNT_MAX: usize = INLINE_VALUE_BYTES_MAX / DIGEST_BYTES;
 /// Longest value of a `Versions` to which one more may be added.
-pub const VERSIONS_BYTES_MAX: usize = INLINE_VALUE_BYTES_MAX - ITEM_KEY_BYTES_MAX - 10;
+pub const VERSIONS_BYTES_MAX: usize = INLINE_VALUE_BYTES_MAX - SHORT_KEY_BYTES_MAX - 10;
 const DIGEST_BYTES: usize = 16;
 
 /// Writes an entry of the value of a `Digests`.

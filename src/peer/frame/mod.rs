@@ -45,7 +45,7 @@ pub use copies::{
     COPIES_COUNT_MAX, Copies, PART_BYTES, SMALL_VALUE_BYTES_MAX, read_change, read_copy, read_part, refused_copies,
     write_change, write_part,
 };
-pub(crate) use copies::{Outcome, Outcomes, copy_bytes_max};
+pub(crate) use copies::{Outcome, Outcomes, copy_bytes_max, is_small};
 pub use digests::{
     DIGESTS_COUNT_MAX, Digest, VERSIONS_BYTES_MAX, differing, read_digest, read_version_of, write_digest, write_version_of,
 };
@@ -373,6 +373,12 @@ impl Kind {
     /// Whether this answers a request.
     pub fn is_response(self) -> bool {
         self as u8 & 0x80 != 0
+    }
+
+    /// The longest value that is received in one piece. A list of keys may end with a long one.
+    #[inline]
+    pub(super) fn inline_bytes_max(self) -> usize {
+        INLINE_VALUE_BYTES_MAX + if matches!(self, Self::Versions | Self::Differ) { ITEM_KEY_BYTES_MAX } else { 0 }
     }
 }
 

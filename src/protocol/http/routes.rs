@@ -21,7 +21,7 @@ use super::{Refusal, conflicts, target};
 use crate::arena::deferred::{Progress, Source};
 use crate::buffer::Buffer;
 use crate::command::{Reply, Value};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::protocol::routed::{self, Arguments, Outcome};
 use crate::resp::Element;
 use crate::resp::errors::{ErrorCode, ErrorKind};
@@ -142,7 +142,7 @@ pub(in crate::protocol) fn arguments<'a>(
     head: Head,
     name: &[u8],
     body: Value<'_>,
-    decoded: &'a mut KeyBuffer,
+    decoded: &'a mut KeyScratch,
 ) -> Arguments<'a> {
     let has_value = head.form == Form::Call(Shown::Stored) || (head.form == Form::Call(Shown::Job) && !body.is_empty());
     let is_named = !name.is_empty() && crate::key::decode_percent(name, decoded).is_some();
@@ -151,7 +151,7 @@ pub(in crate::protocol) fn arguments<'a>(
         Form::Call(Shown::Resolved) => conflicts::words(&body.to_vec()).unwrap_or_else(|| vec![Vec::new()]),
         _ => Vec::new(),
     };
-    Arguments { name: is_named.then_some(decoded.as_slice()), has_value, translated }
+    Arguments { name: is_named.then_some(&**decoded), has_value, translated }
 }
 
 /// Writes the answer of a command.

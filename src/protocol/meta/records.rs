@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::{Flags, Head, LINE_END, Letters, Name, Tokens};
 use crate::buffer::Buffer;
 use crate::command::{Item, Reply, Value, Verb};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits::{ANSWER_COPIED_BYTES_MAX, KEY_BYTES_MAX};
 use crate::protocol::Session;
 use crate::protocol::routed::{self, Arguments, Outcome};
@@ -60,11 +60,11 @@ fn item_of(words: &[u8]) -> &[u8] {
 }
 
 /// The arguments of a line with these flags.
-pub(in crate::protocol) fn arguments<'a>(head: Head, words: &[u8], decoded: &'a mut KeyBuffer) -> Arguments<'a> {
+pub(in crate::protocol) fn arguments<'a>(head: Head, words: &[u8], decoded: &'a mut KeyScratch) -> Arguments<'a> {
     let (item, mut bytes) = (item_of(words), [0; KEY_BYTES_MAX]);
     let count = STANDARD.decode_slice(item, &mut bytes).ok().filter(|_| head.encoded);
-    let is_named = !item.is_empty() && decoded.try_extend_from_slice(count.map_or(item, |count| &bytes[..count])).is_ok();
-    Arguments { name: is_named.then_some(decoded.as_slice()), has_value: head.name == Name::Store, translated: Vec::new() }
+    let is_named = !item.is_empty() && decoded.append(count.map_or(item, |count| &bytes[..count])).is_some();
+    Arguments { name: is_named.then_some(&**decoded), has_value: head.name == Name::Store, translated: Vec::new() }
 }
 
 /// Writes the answer of the command.

@@ -6,7 +6,7 @@ use super::answer::{Form, Head};
 use super::{Conversation, Keys, LastCommand, Stage, framing, table};
 use crate::call::words::short_word;
 use crate::command::Set;
-use crate::limits::{RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX, item_total_bytes};
+use crate::limits::{RESP_ARGUMENTS_MAX, SHORT_NAME_BYTES_MAX, item_total_bytes};
 use crate::protocol::fast_path::{Parsed, Parser, Request};
 use crate::protocol::{Session, State, scan};
 use crate::time::Exptime;
@@ -66,7 +66,7 @@ fn begins<const N: usize>(input: &[u8], upper: &[u8; N], lower: &[u8; N]) -> boo
 /// Parses the key at the front of `input` as a get.
 #[inline(always)]
 fn key(head: Head, input: &[u8]) -> Parsed<'_> {
-    let (name, end) = short_word(input, 0).filter(|(name, _)| name.len() <= RESP_KEY_BYTES_MAX)?;
+    let (name, end) = short_word(input, 0).filter(|(name, _)| name.len() <= SHORT_NAME_BYTES_MAX)?;
     Some((Request { name, set: None, framing: framing(head, b"") }, &input[end..]))
 }
 

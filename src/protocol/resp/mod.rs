@@ -49,6 +49,7 @@ use super::{Framing, Resume, Session, State, Step};
 use crate::call::Protocol;
 use crate::call::databases::{Databases, swapped};
 use crate::command::{Error, Reply, Value};
+use crate::key::NAME_REFUSED;
 use crate::limits::{
     INLINE_VALUE_BYTES_MAX, RESP_ARGUMENT_BYTES_MAX, RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX, RESP_LINE_BYTES_MAX,
     RESP_REQUEST_BYTES_MAX, RESP_TAIL_BYTES_MAX, item_total_bytes,
@@ -732,16 +733,16 @@ fn whole<'a>(session: &mut Session, conversation: Conversation, row: &'static Ro
             }
             continue;
         }
-        let (word, behind) = match (Front { input, at, ..front }).argument() {
+        let (word, behind) = match (Front { input, at, ..front }).argument(row, index) {
             Ok(found) => found,
             Err(Left::Stop(Stop::Incomplete(needed))) if is_tail(&front, input) && needed > RESP_TAIL_BYTES_MAX => {
-                return too_long(session, conversation, (input, at), (&front, index));
+                return too_long(session, conversation, (input, at), (&front, index), ARGUMENT_REFUSED);
             }
             Err(Left::Stop(Stop::Broken(fault, _))) if is_tail(&front, input) => {
                 return broken(conversation, Stop::Broken(fault, front.input.len()));
             }
             Err(Left::Stop(stop)) => return broken(conversation, stop),
-            Err(Left::Long) => return too_long(session, conversation, (input, at), (&front, index)),
+            Err(Left::Long(line)) => return too_long(session, conversation, (input, at), (&front, index), line),
         };
         if index == u32::from(row.value) {
             value = Value::Bytes(word);
@@ -766,13 +767,13 @@ fn is_tail(front: &Front<'_>, input: &[u8]) -> bool {
 /// Why an argument cannot be had.
 enum Left {
     Stop(Stop),
-    /// It is longer than any that is no value.
-    Long,
+    /// It is too long, as this error says.
+    Long(&'static str),
 }
 
 impl<'a> Front<'a> {
-    /// The next argument, all of it, and where the one behind it starts.
-    fn argument(&self) -> Result<(&'a [u8], usize), Left> {
+    /// The next argument, all of it, and where the one behind it starts. It is the word at `index` of a command of this row.
+    fn argument(&self, row: &Row, index: u32) -> Result<(&'a [u8], usize), Left> {
         if self.line_end > 0 {
             return self.next().map_err(Left::Stop);
         }
@@ -780,9 +781,15 @@ impl<'a> Front<'a> {
             Bulk::Part(needed) => Err(Left::Stop(Stop::Incomplete(needed))),
             Bulk::Wrong(fault, behind) => Err(Left::Stop(Stop::Broken(fault, behind))),
             Bulk::Known(start, length) => {
-                let end = start + length + 2;
-                if length > RESP_ARGUMENT_BYTES_MAX || end > RESP_REQUEST_BYTES_MAX {
-                    return Err(Left::Long);
+                let (end, has_key) = (start + length + 2, row.keys.first == 1);
+                let end_max = RESP_REQUEST_BYTES_MAX + if has_key { RESP_KEY_BYTES_MAX } else { 0 };
+                let (bytes_max, line) = if has_key && index == 1 {
+                    (RESP_KEY_BYTES_MAX, NAME_REFUSED)
+                } else {
+                    (RESP_ARGUMENT_BYTES_MAX, ARGUMENT_REFUSED)
+                };
+                if length > bytes_max || end > end_max {
+                    return Err(Left::Long(line));
                 }
                 match self.input.get(start..end) {
                     Some(argument) => Ok((&argument[..length], end)),
@@ -800,13 +807,14 @@ fn too_long<'a>(
     mut conversation: Conversation,
     (input, at): (&'a [u8], usize),
     (front, index): (&Front<'a>, u32),
+    line: &'static str,
 ) -> Step<'a> {
     let quiet = conversation.take_quiet();
     let left = front.count - index;
     let stage = if left > 0 { Stage::Drop { left } } else { Stage::Start };
     let behind = Conversation { stage, ..conversation };
     let framing = framing(Head::new(Form::Error, conversation.resp3, quiet), b"");
-    let reply = Reply::Text(ARGUMENT_REFUSED.as_bytes());
+    let reply = Reply::Text(line.as_bytes());
     match wire::bulk(input, at) {
         Bulk::Known(start, length) => {
             let is_tail = is_tail(front, input);

@@ -10,7 +10,7 @@ use super::redis;
 use crate::buffer::Buffer;
 use crate::command::{Command, Get, Reply, Verb};
 use crate::engine::direct::{DirectMistake, Lookup, Standpoint};
-use crate::key::{Encoding, Key, KeyBuffer};
+use crate::key::{Encoding, Key, KeyScratch};
 use crate::latency::Kind;
 use crate::observe::{Client, ItemBefore};
 use crate::protocol::fast_path::Request;
@@ -121,10 +121,10 @@ pub(super) fn take_command(
         commands.count(number, has_failed);
         client.answer(framing, command.key.bytes, reply, output);
     };
-    let mut buffer = KeyBuffer::new();
+    let mut buffer = KeyScratch::new();
     // Other gets write, or tell of earlier uses, which only the shard's writer knows.
     if matches!(command.verb, Verb::Get(get) if get == Get::default())
-        && let Some(key) = command.key.decode(&mut buffer)
+        && let Some(key) = command.key.decode_into(&mut buffer)
         && let Some(found) = mesh.access.read(core, &key, standpoint)
     {
         answer(&found.map_or(Reply::NotFound, Reply::Item));

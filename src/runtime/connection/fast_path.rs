@@ -18,7 +18,7 @@ use super::prefetch::{Target, Targets};
 use super::redis::{mget, pipeline_order};
 use crate::buffer::Buffer;
 use crate::command::Reply;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::observe::{Client, ItemBefore};
 use crate::protocol::Head;
@@ -177,7 +177,7 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
         pipeline_order::stage_plain(client, requester, place, request, key, context)
     };
     // A request travels with the client's key, because another node would take stored bytes for a name of database 0.
-    let mut buffer = KeyBuffer::new();
+    let mut buffer = KeyScratch::new();
     let stored = if IS_RESP { &key.stored(&mut buffer) } else { key };
     match place {
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::cluster::near_cache::subscriber::{self, Forgets, Grant};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::runtime::context::Context;
 
 /// The watch of one key.
@@ -29,8 +29,8 @@ impl Watch {
         if context.protocol.numbers.ordered.place_of(place, &self.name).is_some() {
             return;
         }
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(&self.name, place, &mut buffer) else { return };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = Key::stored_name(&self.name, place, &mut buffer) else { return };
         context.shard.engine.share_forgets(&self.forgets);
         match context.turn() {
             Some(mut turn) => subscriber::watch(&mut turn, &key, Some(self.grant.clone())),

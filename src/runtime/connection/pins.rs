@@ -5,7 +5,7 @@
 
 use crate::call::databases::pins::Pinned;
 use crate::command::{Command, Verb};
-use crate::key::KeyBuffer;
+use crate::key::KeyScratch;
 use crate::protocol::fast_path::Request;
 use crate::protocol::{Framing, Head};
 
@@ -23,7 +23,7 @@ pub(super) fn with_database<T>(
     framing: &Framing<'_>,
     run: impl FnOnce(&Command<'_>) -> T,
 ) -> T {
-    let (mut command, mut buffer) = (*command, KeyBuffer::new());
+    let (mut command, mut buffer) = (*command, KeyScratch::new());
     if !matches!(framing.head, Head::Resp(_))
         && let Some((key, place)) = pinned.redirect(&{ command.key }, &mut buffer)
     {

@@ -63,8 +63,9 @@ pub struct Bridge {
     learned_at: Monotonic,
     outputs: Outputs,
     pub(super) askers: Askers,
-    /// This core counts in `RingState::field_expiry_refusals`.
+    /// This core counts in `SharedRing::field_expiry_refusals`, and in `long_key_refusals`.
     refuses_field_expiry: bool,
+    refuses_long_keys: bool,
     /// The counts of contests in `Services` that include this core.
     contested: Contested,
 }
@@ -90,6 +91,7 @@ impl Bridge {
             outputs: Outputs::default(),
             askers: Askers::default(),
             refuses_field_expiry: false,
+            refuses_long_keys: false,
             contested: Contested::default(),
         }
     }
@@ -231,6 +233,7 @@ impl Core {
         let (peers, services, bridge) =
             (&self.context.shard.engine.peers, &self.context.mesh.shared.services, &mut self.bridge);
         count(&services.ring.field_expiry_refusals, &mut bridge.refuses_field_expiry, peers.refuses_field_expiry);
+        count(&services.ring.long_key_refusals, &mut bridge.refuses_long_keys, peers.refuses_long_keys);
         count(&services.ring.cached_contests, &mut bridge.contested.cached, peers.contested.cached);
         count(&services.ring.kept_contests, &mut bridge.contested.kept, peers.contested.kept);
     }

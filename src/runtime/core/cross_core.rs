@@ -12,7 +12,7 @@ use super::{Core, upstream_writes};
 use crate::cluster::{OperationId, Origin};
 use crate::command::{Call, Error, Reply, Verb};
 use crate::engine::{Admission, Prefetch, UPSTREAM_AWAY};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 use crate::observe::Client;
 use crate::protocol::{self, Head, fast_path};
@@ -252,7 +252,8 @@ impl Core {
             return false;
         }
         scratch.clear();
-        crate::runtime::connection::fast_execute::execute(request, &key.stored(&mut KeyBuffer::new()), context, scratch).is_ok()
+        crate::runtime::connection::fast_execute::execute(request, &key.stored(&mut KeyScratch::new()), context, scratch)
+            .is_ok()
     }
 
     /// Executes a request with `take_request`, and retries it if only the key locks of later pushes have blocked it.

@@ -13,7 +13,7 @@ use super::{Batch, Endpoint, Entry, Role, Use};
 use crate::buffer::Buffer;
 use crate::command::{Command, Reply};
 use crate::engine::{Engine, Gate, Prefetch};
-use crate::key::KeyBuffer;
+use crate::key::KeyScratch;
 use crate::metrics::Counters;
 use crate::protocol::fast_path;
 use crate::routing::{ShardId, Ticket};
@@ -323,7 +323,7 @@ fn execute_on(
     output: &mut Buffer,
 ) -> Option<bool> {
     if let Some(plain) = plain
-        && fast_execute::execute_on(engine, &plain, &command.key.stored(&mut KeyBuffer::new()), now, counters, output).is_ok()
+        && fast_execute::execute_on(engine, &plain, &command.key.stored(&mut KeyScratch::new()), now, counters, output).is_ok()
     {
         return Some(false);
     }

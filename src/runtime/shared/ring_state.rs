@@ -13,7 +13,7 @@ use crate::cluster::near_cache::subscriber::Forgets;
 
 /// The facts of one node.
 #[derive(Debug, Default)]
-pub(crate) struct RingState {
+pub(crate) struct SharedRing {
     /// This node is in a ring.
     pub(super) has_nodes: AtomicBool,
     /// Empty without `--placement slots`.
@@ -26,6 +26,8 @@ pub(crate) struct RingState {
     pub invalidations: Arc<OnceLock<Arc<Forgets>>>,
     /// The number of cores that know of a node which could not keep a hash whose fields expire.
     pub field_expiry_refusals: AtomicU32,
+    /// The same for long keys.
+    pub long_key_refusals: AtomicU32,
     /// The number of cores whose cached keys the other side of a split may be writing.
     pub cached_contests: AtomicU32,
     /// The same for kept keys.
@@ -38,7 +40,7 @@ pub(crate) struct RingState {
     may_have_other_ring: AtomicBool,
 }
 
-impl RingState {
+impl SharedRing {
     pub(super) fn new(has_nodes: bool) -> Self {
         Self { has_nodes: has_nodes.into(), ..Self::default() }
     }

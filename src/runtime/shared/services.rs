@@ -23,7 +23,7 @@ use super::blocked::Blocked;
 use super::features::{Embedding, EventLoops, KeyspaceEvents, MultiCore, Sentinel, Storage, Usage};
 use super::pubsub_queue::ChannelQueue;
 use super::refusals::Refusals;
-use super::ring_state::RingState;
+use super::ring_state::SharedRing;
 use super::settings::Settings;
 use super::users::Users;
 use crate::call::scripts::Scripts;
@@ -120,7 +120,7 @@ pub struct Services {
     pub(crate) storage: Storage,
     /// The sources of keys that are loaded on a miss.
     pub(crate) upstreams: Upstreams,
-    pub(crate) ring: RingState,
+    pub(crate) ring: SharedRing,
     /// The handle of the ordered thread, if the node has ordered databases.
     pub(crate) ordered: OnceLock<Ordered>,
     pub(crate) sentinel: Sentinel,
@@ -150,7 +150,7 @@ impl Services {
             usage: Usage::default(),
             storage: Storage::default(),
             upstreams: Upstreams::default(),
-            ring: RingState::new(is_ring),
+            ring: SharedRing::new(is_ring),
             ordered: OnceLock::new(),
             sentinel: Sentinel::default(),
             embedding: Embedding::default(),

@@ -24,7 +24,7 @@ use crate::call::{Kind, Large};
 use crate::command::{Replica, Typing, Value};
 use crate::disk::{Origin, Record, Recovered};
 use crate::engine::{Engine, Entries, FenceId, Overflow, Recovery, Restored, is_planted};
-use crate::key::{Key, KeyBuffer, database_of, losers};
+use crate::key::{Key, KeyScratch, database_of, losers};
 use crate::limits;
 use crate::routing::{Place, Routes, ShardId};
 use crate::shard::Shard;
@@ -237,7 +237,7 @@ impl Loader {
             self.take_keyless(shard, record, now);
             return Ok(());
         };
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some(key) = self.own_key(shard, *key, &mut buffer) else { return Ok(()) };
         let engine = &mut shard.engine;
         if self.is_damaged && !matches!(record, Record::Change { .. }) {
@@ -289,7 +289,7 @@ impl Loader {
     fn take_keyless(&mut self, shard: &mut Shard, record: &Record<'_>, now: Timestamp) {
         match *record {
             Record::Note { topic: BEGIN, version: copy, bytes } => {
-                let mut buffer = KeyBuffer::new();
+                let mut buffer = KeyScratch::new();
                 let Some(key) = self.own_key(shard, Key::new(bytes), &mut buffer) else { return };
                 if self.source.arrivals.is_full() {
                     // A delete or a stop has cut that copy short.
@@ -299,7 +299,7 @@ impl Loader {
             }
             Record::Note { topic: RENEWABLE, version, .. } => self.source.renewable = Some(version),
             Record::Note { topic: COVER, version, bytes } => {
-                if let Some(key) = self.own_key(shard, Key::new(bytes), &mut KeyBuffer::new()) {
+                if let Some(key) = self.own_key(shard, Key::new(bytes), &mut KeyScratch::new()) {
                     shard.engine.restore_cover(key.bytes, version);
                 }
             }
@@ -435,7 +435,7 @@ impl Loader {
 
     /// The key as it is stored today, if it is this shard's.
     #[inline(always)]
-    fn own_key<'k>(&self, shard: &Shard, key: Key<'k>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
+    fn own_key<'k>(&self, shard: &Shard, key: Key<'k>, buffer: &'k mut KeyScratch) -> Option<Key<'k>> {
         let key = if self.moves.is_empty() { key } else { moved(key, self.moves.iter().copied(), buffer)? };
         (matches!(shard.route(key.hash), Place::Here) && key.bytes.len() <= limits::ITEM_KEY_BYTES_MAX).then_some(key)
     }
@@ -448,7 +448,7 @@ impl Loader {
             return;
         }
         engine.remove_below(*fence, |key| {
-            let (back, mut buffer) = (self.moves.iter().map(|&(old, new)| (new, old)), KeyBuffer::new());
+            let (back, mut buffer) = (self.moves.iter().map(|&(old, new)| (new, old)), KeyScratch::new());
             moved(Key::new(key), back, &mut buffer).is_some_and(|key| routes.core_of(key.hash) == *core)
         });
         (*oldest, *records_count) = (*fence, 0);
@@ -517,7 +517,7 @@ pub(super) fn key_of<'r>(record: &'r Record<'_>) -> Option<&'r Key<'r>> {
 }
 
 /// The key at the place to which its database moves.
-fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
+fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'k mut KeyScratch) -> Option<Key<'k>> {
     if let Some(record) = records::Record::of_tombstone(key.bytes) {
         let place = moves.find(|(source, _)| *source == record.place).map_or(record.place, |(_, target)| target);
         return Some(records::Record { place, ..record }.tombstone(buffer));
@@ -525,14 +525,14 @@ fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'
     if let Some(subject) = losers::subject_of(key.bytes) {
         let (place, name) = database_of(subject);
         let Some((_, target)) = moves.find(|(source, _)| *source == place) else { return Some(key) };
-        let mut stored = KeyBuffer::new();
+        let mut stored = KeyScratch::new();
         buffer.clear();
-        losers::store(Key::in_database(name, target, &mut stored)?.bytes, buffer)?;
+        losers::store(Key::stored_name(name, target, &mut stored)?.bytes, buffer)?;
         return Some(Key::new(buffer));
     }
     let (place, name) = database_of(key.bytes);
     match moves.find(|(source, _)| *source == place) {
-        Some((_, target)) => Key::in_database(name, target, buffer),
+        Some((_, target)) => Key::stored_name(name, target, buffer),
         None => Some(key),
     }
 }

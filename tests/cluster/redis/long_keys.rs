@@ -1,19 +1,23 @@
 //! Keys as only Redis clients have them, between nodes: copies, hints for a node that is away, and what one gets that comes.
 //!
-//! Lives here: one story. Not here: what a key may be (`data/transcripts/resp/keys`).
+//! Lives here: the rings. Not here: what a key may be (`data/transcripts/resp/keys`).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use support::redis::Redis;
 use support::ring::{Client, Ring};
+use support::stories::{long_keys, ordered};
+use support::wait::until;
 
 /// A database and a name in it.
 type Name = (u8, String);
 
 /// Names of the lengths at which some place writes them otherwise, and so many of the longest that a node cannot tell of them in one answer.
 fn names() -> Vec<Name> {
-    let lengths = [0, 1, 250, 251, 254, 255, 256, 2048].map(|length| "k".repeat(length));
+    let lengths = [0, 1, 250, 251, 254, 255, 256, 2048, 2056, 20_000, 65_000].map(|length| "k".repeat(length));
     let more = (0..1500).map(|number| (0, format!("{number:0>2048}")));
+    let more = more.chain((0..100).map(|number| (0, format!("{number:0>65000}"))));
     lengths.into_iter().flat_map(|name| [(0, name.clone()), (3, name)]).chain(more).collect()
 }
 
@@ -97,7 +101,7 @@ fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
         assert!(scan(&mut ring.connect(node), database) == wanted, "SCAN at {node} in {database}");
     }
     // One that stands still is brought what it has missed, key by key.
-    let (gone, kept) = names.split_at(20);
+    let (gone, kept) = names.split_at(26);
     ring.signal(1, libc::SIGSTOP);
     set(&mut ring.connect(0), kept, 2);
     each(&mut ring.connect(0), gone, |name| vec!["DEL".into(), name.1.clone()], |_| Some(":1".into()));
@@ -116,4 +120,23 @@ fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
         std::iter::from_fn(|| Some(client.read_line()).filter(|line| line != "END")).count()
     };
     assert_eq!(dumped(&mut ring.connect(0)), kept.len());
+}
+
+#[test]
+#[ignore = "slow"]
+fn long_keys_of_every_type_outlive_a_node_in_cached_and_ordered_databases() {
+    let ring = Ring::joined(3, &["--cores", "2", "--redundancy", "2", "--database", "2=ordered"]);
+    let is_led = |node: usize| ordered::connect(&ring.id(node)).ask("EXISTS {long}; DBSIZE").starts_with("0; ");
+    let has_value =
+        |node: usize| Redis::connect(&ring.id(node)).ask(&format!("EXISTS {}", long_keys::name("one", 4600))) == "1";
+    until(|| is_led(0));
+    long_keys::write(&mut Redis::connect(&ring.id(0)));
+    long_keys::write(&mut ordered::connect(&ring.id(0)));
+    long_keys::expect(&mut Redis::connect(&ring.id(1)));
+    ring.kill(0);
+    for node in [1, 2] {
+        until(|| is_led(node) && has_value(node));
+        long_keys::expect(&mut Redis::connect(&ring.id(node)));
+        long_keys::expect(&mut ordered::connect(&ring.id(node)));
+    }
 }

@@ -101,6 +101,7 @@ fn features_keep_their_bits() {
     assert_eq!(Offer::new(types::built_in(), 1 << 20).features & 0xfff, 0b1111_0111_1111);
     assert_eq!([Feature::Losers, Feature::FailureReports, Feature::Uses].map(|feature| feature as u8), [12, 13, 14]);
     assert_eq!([Feature::Backlog, Feature::HeartbeatTimes].map(|feature| feature as u8), [15, 16]);
+    assert_eq!(Feature::LongKeys as u8, 20);
     assert_eq!([Feature::Units, Feature::KnownScripts, Feature::Multiplexing].map(|feature| feature as u8), [17, 18, 19]);
     assert_eq!([frame::PutsFlags::NEW.bits(), frame::PartFlags::HAS_BACKLOG.bits()], [1, 4]);
 }

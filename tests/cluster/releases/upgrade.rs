@@ -12,8 +12,9 @@ use std::thread;
 
 use pbcache::call::batch::NOT_SHARED;
 use support::node;
+use support::redis::Redis;
 use support::ring::{Client, value_of};
-use support::stories::ordered;
+use support::stories::{long_keys, ordered};
 use support::wait::until;
 
 use super::nodes::{Membership, Nodes};
@@ -290,4 +291,29 @@ fn upgrade_of_ordered_databases_runs_scripts_at_leaders_of_either_release() {
         until(|| client.ask("DBSIZE").parse::<u32>().is_ok());
         ordered::a_pipeline_keeps_its_order_where_a_leader_lacks_a_script(&address);
     }
+}
+
+/// A release before 0.10.28 closes a link at the frame of a long key.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_takes_long_keys_only_while_all_nodes_can_read_them() {
+    let previous = previous();
+    let mut nodes = Nodes::start(Membership::List, &[(node::program(), &[]), (node::program(), &[]), (&previous, &[])]);
+    let set = |address: &str| Redis::connect(address).ask(&format!("SET {} v", "k".repeat(3000)));
+    if set(&nodes.id(2)) == "OK" {
+        return;
+    }
+    (0..3).for_each(|node| write(&nodes, node, node));
+    until(|| set(&nodes.id(0)).ends_with("upgrade all nodes"));
+    nodes.replace(2, node::program(), &[]);
+    (0..3).for_each(|node| write(&nodes, node, 3 + node));
+    until(|| (0..3).all(|node| set(&nodes.id(node)) == "OK"));
+    long_keys::write(&mut Redis::connect(&nodes.id(0)));
+    long_keys::expect(&mut Redis::connect(&nodes.id(2)));
+    let mut client = Redis::connect(&nodes.id(0));
+    (0..50).for_each(|number| assert_eq!(client.ask(&format!("SET {number:030000} v")), "OK"));
+    // The ring settles after a step back, although that node gets none of its long keys.
+    nodes.replace(2, &previous, &[]);
+    (0..3).for_each(|node| expect(&nodes, node, 6));
+    nodes.expect_all_frames_read();
 }

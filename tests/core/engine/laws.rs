@@ -297,7 +297,7 @@ fn a_core_that_begins_on_a_full_node_gets_its_share() {
 #[ignore = "slow"]
 fn long_keys_fit_as_short_ones_do() {
     for memory_mb in [1, 8] {
-        for key_bytes in [255, limits::ITEM_KEY_BYTES_MAX] {
+        for key_bytes in [255, 2055] {
             let shards = Shards { key_bytes, ..Shards::new(memory_mb << 20, 1) };
             check_shards(
                 shards,
@@ -305,6 +305,26 @@ fn long_keys_fit_as_short_ones_do() {
                 seed(),
             );
         }
+    }
+}
+
+/// A segment holds only one or two such keys, and compaction could move them from segment to segment for ever.
+#[test]
+#[ignore = "slow"]
+fn the_longest_keys_are_stored_and_then_left_in_peace() {
+    let (mut shards, mut random) = (Shards::new(8 << 20, 1), Random(seed()));
+    for key_bytes in [9000, 23_000, 34_000, limits::ITEM_KEY_BYTES_MAX] {
+        for _ in 0..(20 << 20) / key_bytes {
+            shards.key_bytes = random.pick(&[0, key_bytes / 2, key_bytes, key_bytes]);
+            shards.store(log_uniform(&mut random, 1.0, 8000.0), "the longest keys");
+        }
+        assert!(shards.held() > 0.5, "{key_bytes}: {:.3} are held", shards.held());
+        shards.arena.set_limit(4 << 20);
+        (0..1000).for_each(|_| shards.tick());
+        shards.arena.set_limit(8 << 20);
+        (0..1000).for_each(|_| shards.tick());
+        assert!(!shards.engines[0].tick(shards.now, 64), "{key_bytes}: the core never rests");
+        shards.engines[0].verify();
     }
 }
 

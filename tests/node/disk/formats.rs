@@ -21,6 +21,8 @@ const COLD_OPTIONS: &str =
     "--durability always --on_disk_error serve --cores 1 -m 8 --disk_size 16 --flash 32m --flash_compression lz4";
 /// The first format with stubs.
 const COLD_FORMAT: u16 = 4;
+/// The first format with keys above 2,048 bytes.
+const LONG_KEYS_FORMAT: u16 = 6;
 
 /// Gives a node items of every type, short and long, by every kind of record.
 fn write(server: &Node) {
@@ -35,12 +37,13 @@ fn write(server: &Node) {
          RPUSH long:list {};LPOP long:list;LPUSH long:list first;LSET long:list 300 changed;\
          SADD long:set {};SREM long:set member7;SADD long:set added;\
          ZADD long:zset {};ZREM long:zset member7;ZINCRBY long:zset 99 member8;\
-         SELECT 1;SET string swapped;SWAPDB 1 2;SELECT 3;RPUSH list job",
+         SELECT 1;SET string swapped;SWAPDB 1 2;SELECT 3;RPUSH list job;SELECT 4;SET {} long",
         "0123456".repeat(5999),
         many(|index| format!("field{index} value{index}")),
         many(|index| format!("element{index}")),
         many(|index| format!("member{index}")),
         many(|index| format!("{index}.25 member{index}")),
+        "k".repeat(65_000),
     );
     let mut client = connect(server);
     for command in commands.split(';') {
@@ -49,8 +52,11 @@ fn write(server: &Node) {
     connect(server).ask("ms flagged 1 F77 E123456\r\nx\r\n", "HD\r\n");
 }
 
-/// All keys of a node with their ends and values.
-fn read(server: &Node) -> BTreeMap<String, Vec<String>> {
+/// The keys of a node with their ends and values. Checks the long key too, if the format has it.
+fn read(server: &Node, format: u16) -> BTreeMap<String, Vec<String>> {
+    if format >= LONG_KEYS_FORMAT {
+        connect(server).ask(array("SELECT 4") + &array(&format!("GET {}", "k".repeat(65_000))), "+OK\r\n$4\r\nlong\r\n");
+    }
     connect(server).ask("mg flagged f c\r\n", "HD f77 c123456\r\n");
     let (mut client, mut items) = (connect(server), BTreeMap::new());
     for database in 0..4 {
@@ -186,14 +192,14 @@ fn the_files_of_every_format_have_all_their_items() {
     }
     let model = Node::start(&["--cores", "1"]);
     write(&model);
-    let items = read(&model);
+    let items = read(&model, FORMAT);
     assert_eq!(items.len(), 15);
     for format in 1..=FORMAT {
         let (site, restored) = (site_of(format), Site::new());
         copy(&site.paths("", "snapshot-")[0], &restored.data);
-        assert!(read(&site.start(OPTIONS).server) == items, "the log of format {format}");
-        assert!(read(&restored.start(OPTIONS).server) == items, "the snapshot of format {format}");
-        assert!(read(&start_warm(&site.root.join("memory_file"))) == items, "the memory file of format {format}");
+        assert!(read(&site.start(OPTIONS).server, format) == items, "the log of format {format}");
+        assert!(read(&restored.start(OPTIONS).server, format) == items, "the snapshot of format {format}");
+        assert!(read(&start_warm(&site.root.join("memory_file")), format) == items, "the memory file of format {format}");
     }
     for format in COLD_FORMAT..=FORMAT {
         let site = Site::new();

@@ -6,6 +6,7 @@ mod commandstats;
 mod config;
 mod databases;
 mod differential;
+mod long_keys;
 mod monitor;
 mod one_server;
 mod placing;

@@ -42,11 +42,16 @@ pub fn all_kinds<'a>(key: &'a [u8], bytes: &'a [u8], marks: u8) -> [Record<'a>; 
 
 #[test]
 fn every_kind_of_record_comes_back_with_all_its_fields() {
-    let (mut store, bytes) = (Store::small(Syncing::Always), value(1, 20_000));
+    // The frame of the longest key needs a file as long as the shortest of a node.
+    let mut options = super::small_options(ORIGIN, Syncing::Always, 7);
+    (options.file_bytes, options.disk_bytes) = (256 << 10, 32 << 20);
+    let (mut store, bytes) = (Store::new(options), value(1, ITEM_KEY_BYTES_MAX));
     let mut written: Vec<_> = (0..=255).flat_map(|marks| all_kinds(&bytes[..marks as usize % 9], &bytes[..5], marks)).collect();
-    written.extend(
-        [0, 6000, 20_000].into_iter().flat_map(|length| all_kinds(&bytes[..ITEM_KEY_BYTES_MAX], &bytes[..length], 255)),
-    );
+    for key_bytes in [2055, 2056, 9000, ITEM_KEY_BYTES_MAX] {
+        written.extend(
+            [0, 1000, 6000, 20_000].into_iter().flat_map(|length| all_kinds(&bytes[..key_bytes], &bytes[..length], 255)),
+        );
+    }
     written.iter().for_each(|record| _ = store.log.append(record));
     store.settle();
     let (mut reader, mut expected) = (open(&mut store.disk).unwrap(), written.iter());

@@ -3,6 +3,7 @@
 //! Lives here: the stories. Not here: the nodes and the tests that tell the stories (`tests/node`, `tests/cluster`).
 
 pub mod fields;
+pub mod long_keys;
 pub mod mix;
 pub mod newer_streams;
 pub mod ordered;

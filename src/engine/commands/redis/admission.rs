@@ -21,7 +21,7 @@ use crate::call::words::with_words;
 use crate::call::{Answer, Done, Event, Fault, Kind, Large, Protocol};
 use crate::command::{Call, Value};
 use crate::engine::{Confinement, Engine, Gate};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -71,8 +71,8 @@ impl Engine {
     /// The same for a command of a script.
     #[cold]
     pub(super) fn is_step_too_long(&mut self, step: &Step<'_>, database: u8, now: Timestamp) -> bool {
-        let (registry, mut buffer) = (self.registry, KeyBuffer::new());
-        let Some(key) = step.first_key().and_then(|name| Key::in_database(name, database, &mut buffer)) else { return false };
+        let (registry, mut buffer) = (self.registry, KeyScratch::new());
+        let Some(key) = step.first_key().and_then(|name| Key::stored_name(name, database, &mut buffer)) else { return false };
         self.bounded_structure(&key, now)
             .is_some_and(|Bounded { large, bytes_max }| registry.outgrows(step.spec, step.words, large, bytes_max))
     }

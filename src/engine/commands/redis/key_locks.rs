@@ -18,7 +18,7 @@ use crate::call::{Content, Deadline, Fault, Keys as _, New, Put, Stored, images}
 use crate::command::{Call, Command, Value, Verb};
 use crate::engine::Engine;
 use crate::engine::flash::Fetch;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::time::Timestamp;
 
 /// The locks on keys, by the hash of the whole key.
@@ -156,8 +156,8 @@ impl Engine {
 
     /// The first half of `lend`: locks the key.
     pub(crate) fn lock_for_loan(&mut self, name: &[u8], database: u8, now: Timestamp) {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(name, database, &mut buffer) else { return };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = Key::stored_name(name, database, &mut buffer) else { return };
         self.advance(now);
         self.reserve(key.whole_hash(), database);
         self.note_loan(&key);
@@ -228,8 +228,8 @@ impl Engine {
         changes: Option<&[u8]>,
         now: Timestamp,
     ) -> Result<(), Fault> {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
+        let mut buffer = KeyScratch::new();
+        let Some(key) = Key::stored_name(name, database, &mut buffer) else { return Ok(()) };
         self.end_reservation(key.whole_hash(), database);
         let mut here = Here::new(self, database, now);
         match image {

@@ -11,7 +11,7 @@ use crate::call::Kind;
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
 use crate::engine::store::item::Record;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::time::Timestamp;
 
 /// A readable item. Valid until the index or the length of a record changes.
@@ -76,8 +76,8 @@ impl Engine {
 
     fn record_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<Record<'_>> {
         self.advance(now);
-        let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(name, database, &mut buffer)?;
+        let mut buffer = KeyScratch::new();
+        let key = Key::stored_name(name, database, &mut buffer)?;
         self.show_key(key.bytes);
         let (_, found) = Here::new(self, database, now).find(&key)?;
         Some(self.log.record(found.location))

@@ -8,19 +8,19 @@ use crate::call::Fault;
 use crate::command::Value;
 use crate::engine::flash::UNREADABLE;
 use crate::engine::{Cursor, Engine, Entry};
-use crate::key::{Key, KeyBuffer, losers};
+use crate::key::{Key, KeyScratch, losers};
 use crate::time::Timestamp;
 
 pub(super) fn read(here: &mut Here<'_>, name: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-    let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
-    let key = here.key(name, &mut stored).and_then(|subject| Key::in_database(subject.bytes, losers::PLACE, &mut buffer));
+    let (mut stored, mut buffer) = (KeyScratch::new(), KeyScratch::new());
+    let key = here.key(name, &mut stored).and_then(|subject| Key::stored_name(subject.bytes, losers::PLACE, &mut buffer));
     here.shown = None;
     key.map_or(Ok(None), |key| here.engine.read_losers(&key, here.now))
 }
 
 pub(super) fn delete(here: &mut Here<'_>, name: &[u8]) -> Option<()> {
-    let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
-    let key = Key::in_database(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
+    let (mut stored, mut buffer) = (KeyScratch::new(), KeyScratch::new());
+    let key = Key::stored_name(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
     let (hash, found) = here.find(&key)?;
     here.engine.delete_found(key.bytes, hash, found, here.now);
     Some(())
@@ -28,7 +28,7 @@ pub(super) fn delete(here: &mut Here<'_>, name: &[u8]) -> Option<()> {
 
 /// The version of the delete of an absent key, or of its record, as long as this core knows it.
 pub(super) fn version_of_delete(here: &mut Here<'_>, name: &[u8]) -> Option<u64> {
-    let mut buffer = KeyBuffer::new();
+    let mut buffer = KeyScratch::new();
     let key = here.key(name, &mut buffer)?;
     here.shown = None;
     let version = here.engine.header_of(&key, here.now).map(|tombstone| tombstone.version).unwrap_or_default();

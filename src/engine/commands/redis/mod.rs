@@ -28,8 +28,9 @@ use crate::engine::flash::{self, Fetch};
 use crate::engine::replication::Contested;
 use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
-use crate::key::{self, Key, KeyBuffer, NAME_REFUSED};
+use crate::key::{self, Key, KeyScratch, NAME_REFUSED};
 use crate::limits;
+use crate::resp::errors::LONG_KEYS_NOT_SHARED;
 use crate::time::Timestamp;
 
 mod across;
@@ -105,13 +106,13 @@ impl<'e> Here<'e> {
 
     /// The key of a name.
     #[inline]
-    fn key<'b>(&self, name: &'b [u8], buffer: &'b mut KeyBuffer) -> Option<Key<'b>>
+    fn key<'b>(&self, name: &'b [u8], buffer: &'b mut KeyScratch) -> Option<Key<'b>>
     where
         'e: 'b,
     {
         match self.named(name) {
             Some(named) => Some(*named),
-            None => Key::in_database(name, self.database, buffer),
+            None => Key::stored_name(name, self.database, buffer),
         }
     }
 
@@ -301,7 +302,7 @@ impl Here<'_> {
     #[inline(never)]
     fn locate_anew(&mut self, name: &[u8]) -> Option<Located> {
         self.shown = None;
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = self.key(name, &mut buffer)?;
         self.engine.locate_item(&key, self.now)
     }
@@ -313,7 +314,7 @@ impl Here<'_> {
         name: &[u8],
         change: impl FnOnce(&mut Engine, &[u8], &Located, Timestamp) -> Result<bool, Fault>,
     ) -> Result<bool, Fault> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let (key, located) = match (self.named(name), self.shown.take()) {
             (Some(named), Some(shown)) => (named.bytes, shown),
             _ => match (self.key(name, &mut buffer), self.locate_anew(name)) {
@@ -487,7 +488,7 @@ impl Keys for Here<'_> {
     }
 
     fn part(&mut self, name: &[u8], choose: &dyn Fn(usize) -> Range<usize>) -> Option<Part<'_>> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = self.key(name, &mut buffer)?;
         let found = self.find(&key);
         let (hash, found) = self.counted(found)?;
@@ -526,10 +527,13 @@ impl Keys for Here<'_> {
         if put.kind == Kind::STREAM && self.engine.peers.refuses_streams {
             return Err(crate::call::STREAMS_NOT_SHARED);
         }
+        if self.engine.peers.refuse_name(name) {
+            return Err(Fault::Line(LONG_KEYS_NOT_SHARED));
+        }
         if put.kind == Kind::EXPIRING_HASH && self.is_first_of_refused_kind(name) {
             return Err(FIELD_EXPIRY_NOT_SHARED);
         }
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
         if !self.is_returned {
             self.engine.admit_put(key.bytes, &put).inspect_err(|_| self.engine.drop_collection(&key))?;
@@ -573,7 +577,7 @@ impl Keys for Here<'_> {
     }
 
     fn remove(&mut self, name: &[u8]) -> bool {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some(key) = self.key(name, &mut buffer) else { return false };
         let found = self.find(&key);
         if self.engine.has_unreadable && !found.is_some_and(|(_, found)| self.engine.log.lacks_large(found.location)) {
@@ -609,7 +613,7 @@ impl Keys for Here<'_> {
     }
 
     fn expire(&mut self, name: &[u8], deadline: Deadline) -> Result<bool, Fault> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
         let Some((hash, found)) = self.find(&key) else { return Ok(false) };
         self.engine.admit_expiry(key.bytes, deadline)?;
@@ -640,8 +644,8 @@ impl Keys for Here<'_> {
     }
 
     fn rename(&mut self, name: &[u8], target: &[u8]) -> Result<bool, Fault> {
-        let mut buffer = KeyBuffer::new();
-        let target = Key::in_database(target, self.database, &mut buffer).ok_or(NAME)?;
+        let mut buffer = KeyScratch::new();
+        let target = Key::stored_name(target, self.database, &mut buffer).ok_or(NAME)?;
         let Some(Stored { kind, value: Content::Large(_), deadline, client_flags, .. }) = self.glance(name) else {
             return Ok(false);
         };
@@ -656,7 +660,7 @@ impl Keys for Here<'_> {
             (write.expiry, write.typing, write.client_flags) = (expiry, typing, client_flags);
         });
         let Some(large) = self.refused.take() else { return Ok(self.remove(name) || given.is_ok()) };
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         if let Some((_, found)) = self.key(name, &mut buffer).and_then(|key| self.find(&key)) {
             self.engine.log.return_large(found.location, large);
         }
@@ -669,7 +673,7 @@ impl Keys for Here<'_> {
 
     fn overwrite_all(&mut self, name: &[u8], offsets: &[usize], pieces: &[&[u8]]) -> Result<bool, Fault> {
         // An upstream would get the whole value for each piece, and might refuse a later one.
-        if self.key(name, &mut KeyBuffer::new()).is_none_or(|key| self.engine.is_saved(key.bytes)) {
+        if self.key(name, &mut KeyScratch::new()).is_none_or(|key| self.engine.is_saved(key.bytes)) {
             return Ok(false);
         }
         for (index, (at, piece)) in offsets.iter().zip(pieces).enumerate() {
@@ -717,7 +721,7 @@ impl Keys for Here<'_> {
     }
 
     fn facts(&mut self, name: &[u8]) -> Option<Facts> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = self.key(name, &mut buffer)?;
         let (_, found) = self.find(&key)?;
         let slot = self.engine.index.slot(found.place);
@@ -738,7 +742,7 @@ impl Keys for Here<'_> {
     }
 
     fn check_string(&mut self, name: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Fault> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
         self.engine.admit_put(key.bytes, &Put { kind: Kind::STRING, value: New::Packed(value), deadline, client_flags: 0 })?;
         let fits = limits::item_total_bytes(key.bytes.len(), value.len()) <= self.engine.options.item_bytes_max as usize;
@@ -773,7 +777,7 @@ impl Keys for Here<'_> {
 
     fn may_conflict(&self, name: &[u8]) -> bool {
         let Contested { cached, kept } = self.engine.peers.contested;
-        cached && (kept || self.key(name, &mut KeyBuffer::new()).is_some_and(|key| !self.engine.is_precious(&key)))
+        cached && (kept || self.key(name, &mut KeyScratch::new()).is_some_and(|key| !self.engine.is_precious(&key)))
     }
 
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {

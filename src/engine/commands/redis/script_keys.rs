@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use crate::call::Fault;
 use crate::call::scripts::Step;
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer, KeyName};
+use crate::key::{Key, KeyName, KeyScratch};
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -41,8 +41,8 @@ impl Engine {
 
     /// The state of a key now.
     pub(crate) fn touch_of(&mut self, name: &KeyName, now: Timestamp) -> Touch {
-        let mut buffer = KeyBuffer::new();
-        let copy = Key::in_database(&name.name, name.database, &mut buffer).and_then(|key| self.header_of(&key, now));
+        let mut buffer = KeyScratch::new();
+        let copy = Key::stored_name(&name.name, name.database, &mut buffer).and_then(|key| self.header_of(&key, now));
         copy.map_or_else(Touch::default, |copy| Touch { version: Some(copy.version), value_bytes: copy.value.len() })
     }
 
@@ -67,7 +67,7 @@ impl Engine {
         }
         let mut touches = self.deltas.touches.take();
         step.each_key(|name| {
-            Key::in_database(name, database, &mut KeyBuffer::new()).iter().for_each(|key| self.show_key(key.bytes));
+            Key::stored_name(name, database, &mut KeyScratch::new()).iter().for_each(|key| self.show_key(key.bytes));
             if let Some(touches) = touches.as_mut().filter(|touches| touches.len() < TOUCHES_MAX) {
                 touches.entry(KeyName { database, name: name.into() }).or_insert_with_key(|name| self.touch_of(name, now));
             }

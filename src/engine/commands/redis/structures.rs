@@ -7,7 +7,7 @@ use crate::call::{Deadline, Fault, Keys as _, Kind, Large};
 use crate::command::Typing;
 use crate::engine::commands::memcached::TRIES_MAX;
 use crate::engine::store::write::Write;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 use crate::time::Expiry;
 
@@ -119,7 +119,7 @@ impl Here<'_> {
 
     /// Implements `Keys::offer`.
     pub(super) fn keep_grown(&mut self, name: &[u8], large: Box<dyn Large>) -> Option<Box<dyn Large>> {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some(key) = self.key(name, &mut buffer) else { return Some(large) };
         let Some((hash, found)) = self.find(&key) else { return Some(large) };
         let record = self.engine.log.record(found.location);

@@ -378,7 +378,7 @@ impl Log {
         let Content::Segment(segment) = &extent.content else { unreachable!("an open extent is a segment") };
         let offset = segment.index() as usize * segment_bytes + extent.used_bytes as usize;
         extent.used_bytes += bytes as u32;
-        extent.add_record(bytes, expiry_max_of(expiry), version);
+        extent.add_record(bytes, segment_bytes, expiry_max_of(expiry), version);
         self.live_bytes += bytes;
         Location((offset / UNIT_BYTES) as u64)
     }
@@ -395,7 +395,7 @@ impl Log {
         extent.state = State::Sealed;
         self.sealed_count += 1;
         self.sealed_live_bytes += extent.live_bytes as usize;
-        self.candidates.put(id, eighths(extent.live_bytes, self.segment_shift));
+        self.candidates.put(id, extent.live_eighths(self.segment_shift));
     }
 
     fn open(&mut self, queue: Queue, group: u8) {
@@ -422,6 +422,7 @@ impl Log {
             live_bytes: 0,
             live_items: 0,
             heads_bytes: 0,
+            oversized_bytes: 0,
             expiry_max_s: 0,
             expiry_min_s: NEVER_S,
             scan_at_s: NEVER_S,
@@ -469,11 +470,10 @@ impl Log {
     pub fn stop_draining(&mut self, id: u32) {
         let extent = &mut self.extents[id as usize];
         extent.state = State::Sealed;
-        let (queue, live_bytes) = (extent.queue, extent.live_bytes);
         self.sealed_count += 1;
-        self.sealed_live_bytes += live_bytes as usize;
-        self.candidates.put(id, eighths(live_bytes, self.segment_shift));
-        self.queues.push(queue, id, &mut self.extents);
+        self.sealed_live_bytes += extent.live_bytes as usize;
+        self.candidates.put(id, extent.live_eighths(self.segment_shift));
+        self.queues.push(extent.queue, id, &mut self.extents);
     }
 
     /// Frees a segment that was drained.
@@ -512,15 +512,16 @@ impl Log {
             self.holes.put(bytes as usize, Hole { location, birth: extent.birth });
         }
         extent.heads_bytes -= if extended { bytes } else { 0 };
-        let before = eighths(extent.live_bytes, self.segment_shift);
+        let before = extent.live_eighths(self.segment_shift);
         extent.live_bytes -= bytes;
+        extent.oversized_bytes -= extent::oversized_bytes(bytes, self.segment_mask + 1);
         extent.live_items -= 1;
         self.live_bytes -= bytes as usize;
         if extent.state != State::Sealed {
             return;
         }
         self.sealed_live_bytes -= bytes as usize;
-        let after = eighths(extent.live_bytes, self.segment_shift);
+        let after = extent.live_eighths(self.segment_shift);
         if after < before || extent.live_items == 0 {
             self.candidates.put(id, after);
         }
@@ -567,12 +568,11 @@ impl Log {
             if !is_alike || extent.state == State::Draining {
                 continue;
             }
-            extent.add_record(bytes, expiry_max_s, version);
+            extent.add_record(bytes, self.segment_mask + 1, expiry_max_s, version);
             self.live_bytes += bytes;
             if extent.state == State::Sealed {
-                let live_bytes = extent.live_bytes;
                 self.sealed_live_bytes += bytes;
-                self.candidates.put(id, eighths(live_bytes, self.segment_shift));
+                self.candidates.put(id, extent.live_eighths(self.segment_shift));
             }
             return Some(hole.location);
         }
@@ -772,7 +772,7 @@ impl Log {
                 continue;
             }
             segments += 1;
-            let alive = eighths(extent.live_bytes, self.segment_shift);
+            let alive = extent.live_eighths(self.segment_shift);
             let listed = (extent.state == State::Sealed && alive < EIGHTHS_MAX).then_some(alive);
             assert_eq!(self.candidates.eighths(id as u32), listed);
             if extent.state == State::Sealed {
@@ -825,12 +825,6 @@ impl Drop for Log {
 const DEAD_PART: usize = 8;
 /// Holes that one write tries: many may be invalid.
 const HOLES_TRIED_MAX: usize = 8;
-
-/// Eighths of a segment that `live_bytes` fill, rounded down.
-#[inline]
-fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
-    (live_bytes as usize * 8) >> segment_shift
-}
 
 /// Pages of the longest value that is kept in pages.
 pub(super) const VALUE_PAGES_MAX: usize = limits::COPIED_VALUE_BYTES_MAX / PAGE_BYTES;

@@ -26,7 +26,7 @@ use crate::call::flag;
 use crate::call::upstream::needs_any_type;
 use crate::command::{Call, Command, Delete, StoreMode, Value, Verb};
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 use crate::time::{Monotonic, Timestamp};
 use crate::upstream::{Rule, WriteMode};
@@ -63,7 +63,7 @@ impl Engine {
     /// Whether `admit_request` may do more than let this command pass.
     #[cold]
     pub(crate) fn may_wait_for_load(&mut self, command: &Command<'_>, now: Timestamp) -> bool {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some((key, rule)) = self.key_with_rule(command, &mut buffer) else { return false };
         match self.need_of(command, rule) {
             Need::Show | Need::Change | Need::Count => self.state_of(&key, now) != State::Fresh,
@@ -74,7 +74,7 @@ impl Engine {
 
     /// Decides about a request for a key of this core, and begins a load where one is needed.
     pub(crate) fn admit_request(&mut self, request: &Request<'_>, now: Timestamp, at: Monotonic) -> Admission {
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some((key, rule)) = self.key_with_rule(&request.command, &mut buffer) else { return Admission::Now };
         // Its execution returns `Busy`, and it is submitted again.
         if !self.may_ask_source(request, rule) || (!self.lent.is_empty() && self.is_lent(&request.command)) {
@@ -104,7 +104,7 @@ impl Engine {
         if is_wide(&request.command.verb) {
             return if table.has_queued_write(request.asker.connection) { Admission::Later } else { Admission::Now };
         }
-        let mut buffer = KeyBuffer::new();
+        let mut buffer = KeyScratch::new();
         let Some((key, rule)) = self.key_with_rule(&request.command, &mut buffer) else { return Admission::Now };
         let is_behind = self.may_ask_source(request, rule) && table.has_queue(key.bytes);
         let admission = if is_behind { Admission::Later } else { self.admit_request(request, now, at) };
@@ -258,8 +258,8 @@ impl Engine {
     }
 
     /// The stored key of a command and the index of its rule, if it has an upstream.
-    fn key_with_rule<'k>(&self, command: &Command<'k>, buffer: &'k mut KeyBuffer) -> Option<(Key<'k>, usize)> {
-        let key = command.key.decode(buffer)?;
+    fn key_with_rule<'k>(&self, command: &Command<'k>, buffer: &'k mut KeyScratch) -> Option<(Key<'k>, usize)> {
+        let key = command.key.decode_into(buffer)?;
         Some((key, self.loads.as_ref()?.rule_of(key.bytes)?))
     }
 

@@ -23,7 +23,7 @@ use crate::call::images::{self, Images};
 use crate::command::{Call, Command, Error, Item, Replica, Reply, Typing, Value, Verb};
 use crate::engine::store::item;
 use crate::engine::{Engine, Merge};
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyScratch, database_of};
 use crate::limits;
 use crate::time::{Expiry, Monotonic, Timestamp};
 use crate::upstream::{Rule, WriteMode};
@@ -179,8 +179,8 @@ impl Engine {
 
     /// The reply to one of the waiters that were taken out of `ended`.
     pub(crate) fn answer_waiter<'a>(&'a mut self, ended: &'a mut Ended, waiter: &Waiter, now: Timestamp) -> Reply<'a> {
-        let (command, mut buffer) = (waiter.request().command, KeyBuffer::new());
-        let Some(key) = command.key.decode(&mut buffer) else { return Reply::NotFound };
+        let (command, mut buffer) = (waiter.request().command, KeyScratch::new());
+        let Some(key) = command.key.decode_into(&mut buffer) else { return Reply::NotFound };
         if ended.fill.is_none() {
             let is_old = matches!(self.state_of(&key, now), State::Old { .. });
             let Some(loads) = self.loads.as_deref_mut() else { return Reply::NotFound };

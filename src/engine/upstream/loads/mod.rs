@@ -22,7 +22,7 @@
 use crate::call::{Deadline, Kind};
 use crate::command::Command;
 use crate::engine::Engine;
-use crate::key::{Encoding, Key, KeyBuffer, database_of};
+use crate::key::{Encoding, Key, KeyScratch, database_of};
 use crate::time::Monotonic;
 use crate::upstream::Rules;
 
@@ -215,7 +215,7 @@ impl Engine {
         // `Key::stored` would put a buffer of 2 KB into the frame of every caller.
         #[cold]
         fn has_rule(engine: &Engine, key: &Key<'_>) -> bool {
-            key.decode(&mut KeyBuffer::new()).is_some_and(|key| engine.has_upstream(key.bytes))
+            key.decode_into(&mut KeyScratch::new()).is_some_and(|key| engine.has_upstream(key.bytes))
         }
         self.has_upstreams() && if key.encoding == Encoding::Plain { self.has_upstream(key.bytes) } else { has_rule(self, key) }
     }

@@ -23,7 +23,7 @@ use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
 use crate::engine::store::segment::Location;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Engine, is_wide};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::resp::errors::UPSTREAM_FULL;
 use crate::routing::{ShardId, Ticket};
 use crate::time::{Expiry, Exptime, Timestamp};
@@ -46,13 +46,13 @@ impl Engine {
     #[inline(never)]
     fn may_await_upstream(&self, command: &Command<'_>) -> bool {
         let Some(unsaved) = self.unsaved.as_ref().filter(|_| !command.verb.effect().is_read()) else { return false };
-        let (is_slowed, mut buffer) = (unsaved.exceeds(WAITING_EIGHTHS), KeyBuffer::new());
+        let (is_slowed, mut buffer) = (unsaved.exceeds(WAITING_EIGHTHS), KeyScratch::new());
         match command.verb {
             Verb::Call(call) if call.has_more_keys || self.registry.spec(call.number).is_none_or(is_script) => {
                 is_slowed || unsaved.has_through()
             }
             _ => {
-                let rule = command.key.decode(&mut buffer).and_then(|key| unsaved.rule_of(key.bytes));
+                let rule = command.key.decode_into(&mut buffer).and_then(|key| unsaved.rule_of(key.bytes));
                 rule.is_some_and(|(_, mode)| is_slowed || mode == Mode::Through)
             }
         }
@@ -81,8 +81,8 @@ impl Engine {
 
     /// The rules for writing a key that is locked (lent). `None` if no upstream takes its writes.
     pub(crate) fn saved_as(&self, name: &[u8], database: u8) -> Option<Saved> {
-        let (unsaved, mut buffer) = (self.unsaved.as_ref()?, KeyBuffer::new());
-        let key = Key::in_database(name, database, &mut buffer)?.bytes;
+        let (unsaved, mut buffer) = (self.unsaved.as_ref()?, KeyScratch::new());
+        let key = Key::stored_name(name, database, &mut buffer)?.bytes;
         let (rule, mode) = unsaved.rule_of(key)?;
         let accepts = unsaved.accepts(rule, key);
         let refusal = Outline::default().refusal(accepts).or_else(|| self.shortage(rule, mode));
@@ -91,8 +91,8 @@ impl Engine {
 
     /// Captures the state of a locked (lent) key of an upstream when it returns, with a value or without.
     pub(crate) fn capture_returned(&mut self, name: &[u8], saved: Saved, has_value: bool) -> Option<Receipt> {
-        let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(name, 0, &mut buffer)?;
+        let mut buffer = KeyScratch::new();
+        let key = Key::stored_name(name, 0, &mut buffer)?;
         self.open_receipt();
         match (saved.is_written, has_value) {
             (false, _) => self.carry(key.bytes),
@@ -409,7 +409,7 @@ impl Engine {
         let mut check = |(call, words): (Call, &[u8])| {
             _ = batch::each_key(self.registry, call, words, |database, name| {
                 refusal = refusal.or_else(|| {
-                    self.refusal(Key::in_database(name, database, &mut KeyBuffer::new())?.bytes, Outline::default())
+                    self.refusal(Key::stored_name(name, database, &mut KeyScratch::new())?.bytes, Outline::default())
                 });
             });
         };

@@ -106,7 +106,7 @@ pub(super) async fn scan(State(app): State<Arc<App>>, RawQuery(query): RawQuery,
         return problem(StatusCode::BAD_REQUEST, "this database is ordered, and the admin listener reaches only the cache");
     }
     let pattern = parameter(query, "pattern").unwrap_or_else(|| Ok(b"*".into()));
-    let pattern = pattern.ok().filter(|pattern| pattern.len() <= limits::RESP_KEY_BYTES_MAX);
+    let pattern = pattern.ok().filter(|pattern| pattern.len() <= limits::SHORT_NAME_BYTES_MAX);
     let (Some(pattern), Some(limit @ 1..=KEYS_MAX), Some(cursor)) =
         (pattern, number_of(query, "limit", KEYS_DEFAULT), number_of(query, "cursor", 0))
     else {

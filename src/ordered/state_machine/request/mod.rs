@@ -34,13 +34,14 @@ use crate::call::images::Growth;
 use crate::call::scripts::is_script;
 use crate::command::{Arithmetic, Call, Command, Delete, Error, Get, Reply, Store, Value, Verb, Wait};
 use crate::engine::{Confinement, DISK_FAILED, Engine, Room};
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyScratch, database_of};
 use crate::ordered::consensus::codec::{Put, sized};
 use crate::ordered::consensus::host::Host;
 use crate::ordered::consensus::wire::Reign;
 use crate::ordered::places::Node;
 use crate::peer::frame::{FrameError, Reader, read_execute, write_execute};
 use crate::protocol::{self, Framing, Head, resp};
+use crate::resp::errors::LONG_KEYS_NOT_SHARED;
 use crate::time::{Exptime, Timestamp};
 
 /// Writes the body of a command whose keys are in one group.
@@ -151,9 +152,9 @@ impl<'a> Body<'a> {
     /// Passes the command to `with` in the form that this node's engines take: with this node's command numbers, and with a
     /// prefixed key redirected to its ordered database.
     fn with_own<T>(&self, registry: &Registry, with: impl FnOnce(&Command<'_>) -> T) -> Result<T, &'static str> {
-        let (mut command, mut buffer) = (self.command, KeyBuffer::new());
+        let (mut command, mut buffer) = (self.command, KeyScratch::new());
         if let Some(Home { place, is_prefixed: true, .. }) = self.home {
-            let (_, name) = database_of(self.command.key.decode(&mut buffer).map_or(&[][..], |key| key.bytes));
+            let (_, name) = database_of(self.command.key.decode_into(&mut buffer).map_or(&[][..], |key| key.bytes));
             command.key = Key::named(name, place).ok_or(batch::NOT_SHARED)?;
         }
         let (Verb::Call(call), Value::Bytes(words)) = (command.verb, command.value) else { return Ok(with(&command)) };
@@ -273,6 +274,10 @@ fn lead(machine: &mut Machine, body: &Body<'_>, command: &Command<'_>, setting: 
         return Executed::Answered(body.refuse(error, &mut host.scratch));
     }
     machine.engine.peers.refuses_field_expiry = host.refuses_field_expiry;
+    machine.engine.peers.refuses_long_keys = host.refuses_long_keys;
+    if machine.engine.peers.refuse_name(command.key.bytes) {
+        return Executed::Answered(body.refuse(Error::Line(LONG_KEYS_NOT_SHARED), &mut host.scratch));
+    }
     let way = Way::of(body, command, machine.engine.registry(), setting, host);
     let confinement = body.home.map(|home| Confinement {
         timeout: way.timeout(home.place),
@@ -392,14 +397,14 @@ pub(in crate::ordered) fn read_stale(machine: &mut Machine, body: &[u8], host: &
             // The first reader of an item that is marked stale is told to refill it.
             item.is_none_or(|item| !item.stale && item.typing.deadline(item.expiry).is_none_or(|end| end > now.unix_ms))
         };
-        let mut may_read = command.verb.effect().is_read() && is_readable(command.key.decode(&mut KeyBuffer::new()));
+        let mut may_read = command.verb.effect().is_read() && is_readable(command.key.decode_into(&mut KeyScratch::new()));
         // Other commands may make room to convert a value, and would then expire items by this node's clock.
         let mut takes_own_time = true;
         for (call, words) in calls_of(command) {
             let spec = registry.spec(call.number)?;
             takes_own_time &= matches!(spec.name, "ttl" | "pttl" | "httl" | "hpttl");
             may_read &= !call.writes && !reach::may_reach(spec) && spec.name != "pfcount";
-            let check = |place, name: &[u8]| may_read &= is_readable(Key::in_database(name, place, &mut KeyBuffer::new()));
+            let check = |place, name: &[u8]| may_read &= is_readable(Key::stored_name(name, place, &mut KeyScratch::new()));
             batch::each_key(registry, call, words, check).ok()?;
         }
         let (engine, now) = (&mut machine.engine, if takes_own_time { machine.now.max(now) } else { machine.now });
@@ -415,8 +420,8 @@ pub(in crate::ordered) fn read_stale(machine: &mut Machine, body: &[u8], host: &
 
 /// Passes the first key of a request to `with`, if there is one.
 pub(in crate::ordered) fn with_key(body: &[u8], with: impl FnOnce(&Key<'_>)) {
-    let mut buffer = KeyBuffer::new();
-    Body::read(body).and_then(|body| body.command.key.decode(&mut buffer)).inspect(with);
+    let mut buffer = KeyScratch::new();
+    Body::read(body).and_then(|body| body.command.key.decode_into(&mut buffer)).inspect(with);
 }
 
 /// Whether a request can change nothing, whatever the state.

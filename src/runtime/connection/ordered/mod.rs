@@ -25,7 +25,7 @@ use crate::call::databases::hash_tag::{self, Home, Homes};
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
-use crate::key::{KeyBuffer, database_of};
+use crate::key::{KeyScratch, database_of};
 use crate::limits;
 use crate::ordered::{self, Client, Wishes};
 use crate::protocol::{Framing, routed};
@@ -64,7 +64,7 @@ pub(super) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Option<Outcome> {
-    let (keys, mut buffer) = (&context.protocol.numbers.ordered, KeyBuffer::new());
+    let (keys, mut buffer) = (&context.protocol.numbers.ordered, KeyScratch::new());
     let mut request = Request { client, requester, framing, context, output };
     // A translated command comes again with its arguments, and a queued one with its whole transaction.
     if routed::is_unspelled(command, framing) {
@@ -73,7 +73,7 @@ pub(super) fn execute(
         return (!call.is_queued && hash_tag::may_be_ordered(keys, call.database))
             .then(|| request.call(command, call, words))?;
     }
-    let (place, name) = database_of(command.key.decode(&mut buffer)?.bytes);
+    let (place, name) = database_of(command.key.decode_into(&mut buffer)?.bytes);
     let home = Home::of(keys, place, name)?;
     Some(match framing.head.part() {
         // A pair of an `MSET` whose earlier pairs had keys of the cache.

@@ -13,7 +13,7 @@
 use super::pipeline_order;
 use crate::buffer::Buffer;
 use crate::command::Reply;
-use crate::key::{Encoding, KeyBuffer};
+use crate::key::{Encoding, KeyScratch};
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::protocol::fast_path::{self, Batch, Request};
 use crate::protocol::resp::preview;
@@ -100,7 +100,7 @@ fn read(
 ) -> Option<()> {
     let (mut targets, standpoint) = (Targets::default(), direct::standpoint(context));
     targets.prepare(context, batch, client.session.database(), true);
-    let mut buffer = KeyBuffer::new();
+    let mut buffer = KeyScratch::new();
     for (index, request) in batch.iter().enumerate() {
         let Target { key, place, lookup, .. } = targets.advance(index, &context.mesh.access);
         let key = &key.stored(&mut buffer);

@@ -19,7 +19,7 @@ use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::txn::mset_sender;
 use crate::command::{Call, Command, Control, Error, Verb};
 use crate::engine::{Engine, Statistics, is_wide};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::limits;
 use crate::protocol::resp::{self, preview};
 use crate::protocol::{Framing, Head, fast_path};
@@ -167,7 +167,7 @@ fn charge_read(client: &mut ClientState, place: Place, key: &Key<'_>, head: &Hea
 /// Estimates the bytes that a get of this key copies.
 #[cold]
 fn copied_bytes(place: Place, key: &Key<'_>, context: &Context) -> usize {
-    let (mut buffer, engine) = (KeyBuffer::new(), &context.shard.engine);
+    let (mut buffer, engine) = (KeyScratch::new(), &context.shard.engine);
     let key = key.stored(&mut buffer);
     match place {
         Place::Here => {

@@ -15,7 +15,7 @@
 use crate::call::{Answer, Protocol, batch, parse_integer};
 use crate::cluster::near_cache::subscriber;
 use crate::command::{Call, Command, Value};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyScratch};
 use crate::protocol::resp::Tracks;
 use crate::routing::{Place, Reader};
 use crate::runtime::context::Context;
@@ -132,8 +132,8 @@ pub(in crate::runtime) fn watch_call(context: &mut Context, call: Call, words: V
 
 /// Records a tracked read of one key, and watches the key. Does nothing on a standalone node.
 pub(crate) fn watch_key(context: &mut Context, database: u8, name: &[u8], reader: Reader) {
-    let mut buffer = KeyBuffer::new();
-    let (Some(key), Some(mut turn)) = (Key::in_database(name, database, &mut buffer), context.turn()) else { return };
+    let mut buffer = KeyScratch::new();
+    let (Some(key), Some(mut turn)) = (Key::stored_name(name, database, &mut buffer), context.turn()) else { return };
     // Do this before recording the read: earlier changes must not invalidate it.
     subscriber::prepare(&mut turn);
     turn.engine.note_read_in_ring(&key, reader);

@@ -12,7 +12,7 @@ use super::{Passage, Passed, http, redis};
 use crate::call::users::Reason;
 use crate::call::words::with_words;
 use crate::command::{Command, Control, Error, Item, Reply, Store, StoreMode, Value, Verb};
-use crate::key::{self, KeyBuffer};
+use crate::key::{self, KeyScratch};
 use crate::limits::INPUT_SHORT_BYTES;
 use crate::protocol::binary::sasl::{self, Sasl};
 use crate::protocol::{Credentials, Framing, Head, Session, Step, routed};
@@ -133,8 +133,8 @@ pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Com
         Verb::Inspect => Twin::Object,
         Verb::Call(_) => return allows_call(passage, command, framing),
     };
-    let (catalog, mut buffer) = (&passage.table.catalog, KeyBuffer::new());
-    let Some(name) = command.key.decode(&mut buffer).map(|key| key::unescaped(key.bytes)) else { return false };
+    let (catalog, mut buffer) = (&passage.table.catalog, KeyScratch::new());
+    let Some(name) = command.key.decode_into(&mut buffer).map(|key| key::unescaped(key.bytes)) else { return false };
     let (id, need) = catalog.twin(twin);
     let is_allowed = account.user.allows((id, need), name);
     match () {

@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pbcache::limits::RESP_KEY_BYTES_MAX;
 use serde_json::Value;
 use support::node::Node;
 
@@ -195,10 +194,11 @@ fn keys_that_are_none_and_keys_that_are_secret_are_refused() {
     let status = |path: &str| get(port, path).status;
     assert_eq!(status("/api/v1/key?key=k"), 403);
     assert_eq!(json(&get(port, "/api/v1/node"))["keys_shown"], false);
-    for query in ["", "?key=%", "?key=%zz", &format!("?key={}", "x".repeat(RESP_KEY_BYTES_MAX + 1))] {
+    for query in ["", "?key=%", "?key=%zz"] {
         assert_eq!(status(&format!("/api/v1/where{query}")), 400, "{query}");
     }
-    assert_eq!(status(&format!("/api/v1/where?key={}", "x".repeat(RESP_KEY_BYTES_MAX))), 200);
+    assert_eq!(status(&format!("/api/v1/where?key={}", "x".repeat(16_000))), 200);
+    assert_eq!(status(&format!("/api/v1/where?key={}", "x".repeat(17_000))), 431);
     assert_eq!((status("/api/v1/partitions"), status("/api/v1/partitions?target=x")), (400, 404));
     assert_eq!((status("/api/v1/keys"), status("/api/v1/top")), (403, 403));
     for query in ["limit=0", "limit=1001", "limit=-1", "limit=x"] {

@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 
 use crate::cluster::blocking;
-use crate::key::{Key, KeyBuffer, KeyName};
+use crate::key::{Key, KeyName, KeyScratch};
 use crate::node::redis::txn::{Transactions, by_core};
 use crate::routing::Ticket;
 use crate::runtime::core::Core;
@@ -65,9 +65,9 @@ fn subscribe(core: &mut Core, keys: &[KeyName]) {
         let hashes = keys.iter().map(KeyName::hash).collect();
         return core.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
     };
-    let mut buffer = KeyBuffer::new();
+    let mut buffer = KeyScratch::new();
     for name in keys {
-        Key::in_database(&name.name, name.database, &mut buffer).iter().for_each(|key| blocking::subscribe(&mut turn, key));
+        Key::stored_name(&name.name, name.database, &mut buffer).iter().for_each(|key| blocking::subscribe(&mut turn, key));
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use percent_encoding::percent_decode;
 
 use super::client::Client;
-use crate::limits::RESP_KEY_BYTES_MAX;
+use crate::limits::SHORT_NAME_BYTES_MAX;
 use crate::node::tools::transfer::progress::Progress;
 
 pub(in crate::node::tools::transfer) struct Entry {
@@ -63,7 +63,7 @@ fn entry_of(line: &str) -> Option<Entry> {
     let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
     let name: Vec<u8> = percent_decode(field("key=")?.as_bytes()).collect();
     let expiry_s = field("exp=")?.parse::<i64>().ok()?.max(0) as u64;
-    (name.len() <= 2 * RESP_KEY_BYTES_MAX).then_some(Entry { name, expiry_s })
+    (name.len() <= 2 * SHORT_NAME_BYTES_MAX).then_some(Entry { name, expiry_s })
 }
 
 const BUSY_WAIT: Duration = Duration::from_secs(600);
