@@ -10,8 +10,8 @@ old_paths!(limits);
 /// Longest key of a memcached or HTTP client, in bytes. protocol.txt, *Keys*; the same for binary keys.
 pub const KEY_BYTES_MAX: usize = 250;
 
-/// Longest key of a Redis client, in bytes. Redis takes 512 MB, and an ORM may use the text of a query. A key must fit into the
-/// smallest segment with its record's header, and its length into the two bytes of logs and frames.
+/// Longest key of a Redis client, in bytes; the shortest has none. Redis takes 512 MB, and an ORM may use the text of a query. A
+/// key must fit into the smallest segment with its record's header, and its length into the two bytes of logs and frames.
 pub const RESP_KEY_BYTES_MAX: usize = 65_000;
 
 /// Longest key that an item has, in bytes: that of a Redis client, behind the place of its database and perhaps a hash tag.

@@ -280,4 +280,5 @@ impl Framer {
 }
 
 /// The length of a frame that takes the fields of any record.
-const LONG_KEY_FRAME_BYTES: usize = (HEADER_BYTES + ITEM_KEY_BYTES_MAX + 64).next_multiple_of(DISK_BLOCK_BYTES);
+const LONG_KEY_FRAME_BYTES: usize =
+    (HEADER_BYTES + record::fields_bytes_max(ITEM_KEY_BYTES_MAX)).next_multiple_of(DISK_BLOCK_BYTES);

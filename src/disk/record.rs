@@ -122,7 +122,7 @@ impl<'a> Record<'a> {
 
     /// An upper bound of the record's length without its value, also within a `LONG`.
     pub(super) fn fields_bytes_max(&self) -> usize {
-        FIELDS_BYTES_MAX + self.key().map_or(0, |key| key.bytes.len().saturating_sub(SHORT_KEY_BYTES_MAX))
+        fields_bytes_max(self.key().map_or(0, |key| key.bytes.len())).max(FIELDS_BYTES_MAX)
     }
 
     /// Returns the parts of an item that has a short key, and needs none of the rarer fields; `None` for any other record.
@@ -429,10 +429,15 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// An upper bound of the fields of a record whose key has this length.
+pub(super) const fn fields_bytes_max(key_bytes: usize) -> usize {
+    key_bytes + 64
+}
+
 /// Length, kind and version.
 pub(super) const OPENING_BYTES: usize = 12;
 /// `Record::fields_bytes_max` of any record without a long key.
-pub(super) const FIELDS_BYTES_MAX: usize = SHORT_KEY_BYTES_MAX + 64;
+pub(super) const FIELDS_BYTES_MAX: usize = fields_bytes_max(SHORT_KEY_BYTES_MAX);
 /// The opening, marks, expiry, client flags, typing, and the length of the key.
 const PLAIN_FIELDS_BYTES_MAX: usize = OPENING_BYTES + 14;
 
