@@ -11,13 +11,17 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::ops::Range;
 
+use crate::arena::system_page_bytes;
+
 /// Does nothing without `/proc`, and with `--lock_memory`, where the kernel refuses.
 pub(in crate::node) fn unmap() {
     let (Ok(smaps), Ok(program)) = (File::open("/proc/self/smaps"), std::fs::read_link("/proc/self/exe")) else { return };
     let lines = BufReader::new(smaps).lines().map_while(Result::ok);
     for pages in clean_mappings(lines, &program.to_string_lossy()) {
+        // `madvise` rounds a length up to whole pages, and the next mapping has the program's relocations.
+        let bytes = pages.len() - pages.len() % system_page_bytes();
         // SAFETY: each page is read-only and equals its file, from which the next access maps it again.
-        unsafe { libc::madvise(std::ptr::without_provenance_mut(pages.start), pages.len(), libc::MADV_DONTNEED) };
+        unsafe { libc::madvise(std::ptr::without_provenance_mut(pages.start), bytes, libc::MADV_DONTNEED) };
     }
 }
 
