@@ -93,15 +93,13 @@ impl Engine {
         let Some(roster) = self.counts.roster(place).filter(|_| self.index.live >= ROSTER_WALKED_ITEMS_MIN) else {
             return false;
         };
-        for &hash in roster {
+        let entry_of = |&hash: &u64| {
             let is_it = |location| database_of(self.log.record(location).key()).0 == place && self.hash_at(location) == hash;
-            self.index
-                .find(hash, is_it)
-                .and_then(|place| self.readable_entry(self.index.slot(place), now))
-                .into_iter()
-                .for_each(&mut *visit);
-        }
-        true
+            self.readable_entry(self.index.slot(self.index.find(hash, is_it)?), now)
+        };
+        let entries: Vec<Entry<'_>> = roster.iter().filter_map(entry_of).collect();
+        let is_small = entries.iter().map(|entry| entry.key.len()).sum::<usize>() <= ROSTER_WALKED_BYTES_MAX;
+        is_small.then(|| entries.into_iter().for_each(visit)).is_some()
     }
 
     /// Recounts all keys, and panics if the running counts differ.
@@ -255,3 +253,5 @@ const PLACES_COUNT: usize = 256;
 pub(crate) const ROSTER_KEYS_MAX: u64 = 448;
 /// With fewer items, a walk over the whole index is as quick, and honours the `COUNT` of a `SCAN`.
 const ROSTER_WALKED_ITEMS_MIN: usize = 4096;
+/// The most bytes of keys that are visited at once: another node gets them in one reply.
+const ROSTER_WALKED_BYTES_MAX: usize = 128 << 10;

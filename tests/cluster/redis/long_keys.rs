@@ -140,3 +140,26 @@ fn long_keys_of_every_type_outlive_a_node_in_cached_and_ordered_databases() {
         long_keys::expect(&mut ordered::connect(&ring.id(node)));
     }
 }
+
+/// Symptom: KEYS in a full ring failed after 2 s. Cause: a reply above 16 KB waited for memory, and nothing retried it. Cure: it
+/// takes an overdraft.
+#[test]
+#[ignore = "slow"]
+fn a_full_ring_lists_many_long_keys() {
+    let ring = Ring::joined(2, &["--cores", "1", "--memory_size", "64"]);
+    let (mut client, filler) = (Redis::connect(&ring.id(0)), "v".repeat(4000));
+    for batch in 0..400 {
+        client.ask(&(0..100).map(|number| format!("SET ~{batch}:{number} {filler}")).collect::<Vec<_>>().join("; "));
+    }
+    // The keys of database 3 are few beside the others, so each node has a roster of them.
+    for database in [0, 3] {
+        client.ask(&format!("SELECT {database}"));
+        for count in 1..=160 {
+            assert_eq!(client.ask(&format!("SET {count:z<65000} v")), "OK");
+            if count % 40 == 0 {
+                let listed = client.ask("KEYS [^~]*");
+                assert_eq!(listed.split(' ').count(), count, "{listed:.200}");
+            }
+        }
+    }
+}

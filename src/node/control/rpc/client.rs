@@ -187,17 +187,29 @@ impl RpcClient {
                 }
             }
             if stream.is_open() {
-                // No version of a reply is used, and after all clocks were set back, the ring's versions are ahead of them.
-                let horizon = Horizon::UNBOUNDED;
-                let read = stream.frames(fresh, (&self.caller.arena, horizon), &mut |frame, _| {
-                    answer = answer.take().or(answer_of(frame));
-                    Ok(true)
-                });
-                read.map_err(|garbled| format!("its answer cannot be read: {}", garbled.0))?;
+                answer = self.read_answer(stream, fresh)?;
             }
             connection.send()?;
         }
         answer.ok_or_else(|| AskError::Away("no answer".into()))
+    }
+
+    /// Takes received bytes, and returns the reply once it is whole.
+    fn read_answer(&self, stream: &mut Stream, fresh: &[u8]) -> Result<Option<PeerReply>, String> {
+        let mut answer = None;
+        let mut is_blocked = |stream: &mut Stream, fresh: &[u8]| {
+            // No version of a reply is used, and after all clocks were set back, the ring's versions are ahead of them.
+            let read = stream.frames(fresh, (&self.caller.arena, Horizon::UNBOUNDED), &mut |frame, _| {
+                answer = answer.take().or(answer_of(frame));
+                Ok(true)
+            });
+            read.map_err(|garbled| format!("its answer cannot be read: {}", garbled.0))
+        };
+        // No tick retries this stream, so a long reply to a full node takes the overdraft of responses at once.
+        if is_blocked(stream, fresh)? && (!stream.end_wait(|_| true) || is_blocked(stream, &[])?) {
+            return Err("this node has no memory for its answer; try again, or raise --memory_size".into());
+        }
+        Ok(answer)
     }
 
     fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {
@@ -291,5 +303,5 @@ fn answer_of(frame: &Frame<'_>) -> Option<PeerReply> {
 
 /// Timeout for the reply of another kind of server to an empty line.
 const EMPTY_LINE_WAIT: Duration = Duration::from_millis(300);
-/// Maximum size of a reply: a member table of 4,096 nodes.
-const ANSWER_BYTES_MAX: usize = 2 << 20;
+/// Maximum size of a reply: a list of keys that ends with 60 of the longest, at four letters a byte.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
