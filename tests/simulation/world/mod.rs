@@ -15,6 +15,7 @@ pub mod disks;
 pub mod flash;
 mod other_cores;
 mod plan;
+mod requests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -25,16 +26,15 @@ use pbcache::arena::{Arena, Body};
 use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::{Entry, PeerId, View};
-use pbcache::cluster::{Cluster, ClusterOptions, EncodedReply, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn};
-use pbcache::command::{Command, Value};
+use pbcache::cluster::{Cluster, ClusterOptions, EncodedReply, OperationId, Origin, Output, Outputs, PeerRequest, Turn};
+use pbcache::command::Value;
 use pbcache::engine::{Engine, Options, Replication};
 use pbcache::key;
 use pbcache::limits;
 use pbcache::peer::frame::{self, Frame, HEAD_BYTES, Head, Horizon, Stamp};
 use pbcache::peer::stream::Stream;
 use pbcache::placement::{NodeId, OwnersCache};
-use pbcache::protocol::{self, Framing};
-use pbcache::routing::{Place, Routes, ShardId, Ticket};
+use pbcache::routing::{Routes, ShardId, Ticket};
 use pbcache::shard::Shard;
 use pbcache::time::{Monotonic, Timestamp};
 use pbcache::version::Version;
@@ -79,6 +79,7 @@ pub struct Node {
     pub build: Build,
     pub disks: Option<disks::Disks>,
     flash: Option<flash::Flash>,
+    waiting: Vec<requests::Waiting>,
 }
 
 /// One direction of one link, as TCP keeps it.
@@ -278,8 +279,21 @@ impl World {
         let shards = (0..cores).map(core).collect();
         let incarnation = self.random.draw() | 1;
         let ticked = vec![(0, 0); usize::from(cores)];
-        let (disks, flash) = (None, None);
-        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build, disks, flash }
+        let (disks, flash, waiting) = (None, None, Vec::new());
+        Node {
+            cores: shards,
+            ticked,
+            alive: true,
+            paused_until: 0,
+            incarnation,
+            skew_ms,
+            view,
+            arena,
+            build,
+            disks,
+            flash,
+            waiting,
+        }
     }
 
     fn at(&mut self, time: u64, event: Event) {
@@ -344,6 +358,7 @@ impl World {
         if self.is_evil(node) {
             return self.evil_acts();
         }
+        self.retry_waiting(node);
         for core in 0..self.nodes[node].cores.len() {
             self.run_flash(node, core, self.now);
             self.write_log(node, core, true);
@@ -464,76 +479,6 @@ impl World {
                 let mut reply = Buffer { bytes: body, bodies: Vec::new() };
                 self.with_turn(node, usize::from(core.0), |turn| turn.handle_moved(key, &mut reply));
             }
-        }
-    }
-
-    fn pass_on(&mut self, node: usize, core: usize, target: ShardId, key: OperationId) {
-        let (now, at) = (self.clock(node), self.moment());
-        let Some(mut turn) = self.nodes[node].cores[core].turn(now, at) else { return };
-        let Some(Moved { ticket, repeated_since, stored }) = turn.take_moved(key) else { return };
-        let execute = stored.execute().unwrap();
-        let head = protocol::Head::from_bytes(&execute.framing).unwrap();
-        let (origin, target) = (Origin::Core(ShardId(core as u16), ticket), usize::from(target.0));
-        if !repeated_since.is_some() {
-            return self.execute(node, target, origin, &execute.command, &Framing { head, words: execute.words });
-        }
-        let taken = self.with_turn(node, target, |turn| {
-            turn.submit_repeated(origin, repeated_since, &execute.command, head, execute.words)
-        });
-        assert!(taken, "too much under way for so few clients");
-    }
-
-    /// Gives a command to a core, as the runtime would. A call has that node's numbers.
-    pub fn execute(&mut self, node: usize, core: usize, origin: Origin, command: &Command<'_>, framing: &Framing<'_>) {
-        let place = self.with_turn(node, core, |turn| turn.place(command));
-        match place {
-            Some(Place::Core(target)) => {
-                let Origin::Connection(ticket) = origin else { panic!("a command came to the wrong core") };
-                let origin = Origin::Core(ShardId(core as u16), ticket);
-                self.execute(node, usize::from(target.0), origin, command, framing);
-            }
-            Some(Place::Here) => {
-                let output = self.execute_here(node, core, command, framing);
-                self.write_log(node, core, false);
-                match origin {
-                    Origin::Connection(ticket) => self.answer(ticket, output.flatten()),
-                    Origin::Core(core, ticket) => self.answer_core(node, core, ticket, output.flatten()),
-                    Origin::Peer(_) | Origin::Control(_) => unreachable!("a client's command"),
-                }
-            }
-            None => {
-                let taken = self.with_turn(node, core, |turn| turn.submit(origin, command, framing.head, framing.words));
-                assert!(taken, "too much under way for so few clients");
-            }
-        }
-    }
-
-    /// A client's request at a node. A SELECT may stand in front of it.
-    pub fn request(&mut self, node: usize, core: usize, (client, generation): (usize, u32), number: u32, text: &[u8]) {
-        let Build { registry, item_bytes_max, .. } = self.nodes[node].build;
-        let mut session = protocol::Session::new(protocol::Options { registry, item_bytes_max, ..Default::default() });
-        let text = match text.starts_with(b"*2\r\n$6\r\nSELECT").then(|| session.step(text)) {
-            Some(protocol::Step::Reply { consumed, .. }) => &text[consumed..],
-            _ => text,
-        };
-        match session.step(text) {
-            protocol::Step::Command { command, framing, .. } => {
-                let ticket = Ticket { connection: client as u32, generation, slot: number, descriptor: client as i32 };
-                self.execute(node, core, Origin::Connection(ticket), &command, &framing);
-            }
-            protocol::Step::Body { head, body, tail } => {
-                let (head, rest) = text.split_at(head);
-                let Some(body) = lease(&self.nodes[node].arena, &rest[..body]) else {
-                    return self.answers.push(((client, generation), number, b"SERVER_ERROR no memory".into()));
-                };
-                let protocol::Step::Command { command, framing, .. } = session.resume(head, &body, &rest[body.len()..][..tail])
-                else {
-                    panic!("not a command")
-                };
-                let ticket = Ticket { connection: client as u32, generation, slot: number, descriptor: client as i32 };
-                self.execute(node, core, Origin::Connection(ticket), &command, &framing);
-            }
-            step => panic!("not a command: {step:?}"),
         }
     }
 
