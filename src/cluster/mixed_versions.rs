@@ -96,10 +96,10 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     let Cluster { links, view, .. } = &*turn.cluster;
     let lacks = |node, command| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command(command));
     turn.engine.peers.refuses_streams = links.others().any(|node| lacks(node, "xadd"));
-    turn.engine.peers.refuses_field_expiry = links.others().any(|node| lacks(node, "hexpire"));
+    turn.engine.peers.missing.field_expiry = links.others().any(|node| lacks(node, "hexpire"));
     let lacks_long_keys =
         |node| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has(Feature::LongKeys));
-    turn.engine.peers.refuses_long_keys = links.others().any(lacks_long_keys);
+    turn.engine.peers.missing.long_keys = links.others().any(lacks_long_keys);
 }
 
 /// Asks a node whether it accepts an item of this length.

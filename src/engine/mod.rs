@@ -95,13 +95,13 @@ use self::eviction::queue_size::QueueSize;
 pub(crate) use self::eviction::volatile::{Order, Victims};
 use self::notify::Listeners;
 pub use self::notify::{Invalidated, Wanted};
-pub(crate) use self::replication::Contested;
 pub use self::replication::Walk;
 pub use self::replication::deltas::{Added, Arrival};
 pub(crate) use self::replication::fences::{FenceId, FenceScope};
 #[cfg(feature = "planted_faults")]
 pub(crate) use self::replication::record_tombstones::CoverMistake;
 pub(crate) use self::replication::record_tombstones::Covered;
+pub(crate) use self::replication::{Contested, MissingFeatures};
 use self::store::index::{Index, Probe, Probed};
 use self::store::key_counts::Counts;
 pub(crate) use self::store::key_counts::ROSTER_KEYS_MAX;

@@ -45,7 +45,7 @@ pub(crate) use self::state_machine::memory::{address_bytes, full_bytes};
 pub use self::state_machine::request::write_command;
 pub(crate) use self::state_machine::request::write_home;
 pub use self::status::{CopyStatus, GroupStatus, Status};
-use crate::engine::KeyCount;
+use crate::engine::{KeyCount, MissingFeatures};
 use crate::peer::frame::FrameError;
 use crate::time::{Monotonic, Timestamp};
 
@@ -95,8 +95,7 @@ impl Keyspace {
             owed_bytes: 0,
             is_stopping: false,
             is_disk_short: false,
-            refuses_field_expiry: false,
-            refuses_long_keys: false,
+            missing: MissingFeatures::default(),
             scratch,
             scripts_until: at,
         };
@@ -162,14 +161,9 @@ impl Keyspace {
         (self.host.now, self.host.at) = (now, at);
     }
 
-    /// Tells whether another node runs a release that could not apply expiring fields, released entries and receipts.
-    pub(crate) fn refuse_field_expiry(&mut self, refuses: bool) {
-        self.host.refuses_field_expiry = refuses;
-    }
-
-    /// Tells whether another node runs a release that could not apply a write to a long key.
-    pub(crate) fn refuse_long_keys(&mut self, refuses: bool) {
-        self.host.refuses_long_keys = refuses;
+    /// Tells which writes another node's release could not apply.
+    pub(crate) fn set_missing_features(&mut self, missing: MissingFeatures) {
+        self.host.missing = missing;
     }
 
     /// The member table has changed.
@@ -297,7 +291,7 @@ impl Keyspace {
             host.peers.founded |= u64::from(group.machine.is_open || group.floor > 0) << group.number;
         }
         let (now, is_mistaken) = ((host.now, host.at), host.has(Mistake::FollowerExpires));
-        host.memory.tidy(&host.jobs, || groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
+        host.memory.tidy(host.jobs.requests_count, || groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
     }
 
     /// Ends a turn.

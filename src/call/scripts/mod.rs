@@ -196,9 +196,7 @@ impl Scripts {
 
     /// The script with a SHA in any case. Takes the lock.
     pub(crate) fn find(&self, sha: &[u8]) -> Option<Arc<Script>> {
-        let mut sha = Sha::try_from(sha).ok()?;
-        sha.make_ascii_lowercase();
-        self.known().by_sha.get(&sha).cloned()
+        self.known().by_sha.get(&parse_sha(sha)?).cloned()
     }
 
     /// Makes a text known. One that `is_loaded` stays until `flush`; others may be evicted.
@@ -307,6 +305,13 @@ struct Found {
 }
 
 thread_local!(static FOUND: RefCell<Found> = RefCell::default());
+
+/// A SHA as a client spells it, in either case.
+fn parse_sha(word: &[u8]) -> Option<Sha> {
+    let mut sha = Sha::try_from(word).ok()?;
+    sha.make_ascii_lowercase();
+    Some(sha)
+}
 
 pub(crate) fn sha_of(text: &[u8]) -> Sha {
     let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);

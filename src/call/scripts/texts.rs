@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Request, Script, Sha, Source, is_script};
+use super::{Request, Script, Sha, Source, is_script, parse_sha};
 use crate::call::batch::Batch;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, Registry};
@@ -43,9 +43,7 @@ impl Texts {
     }
 
     fn script_of(&self, registry: &Registry, call: Call, words: &[u8]) -> Option<&Script> {
-        let mut sha = Sha::try_from(named_sha(registry, call, words)?).ok()?;
-        sha.make_ascii_lowercase();
-        self.0.get(&sha).map(Arc::as_ref)
+        self.0.get(&parse_sha(named_sha(registry, call, words)?)?).map(Arc::as_ref)
     }
 }
 

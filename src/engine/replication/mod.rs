@@ -619,10 +619,7 @@ impl Engine {
 pub(crate) struct Peers {
     /// Another node could not keep the replica of a stream.
     pub refuses_streams: bool,
-    /// Another node could not keep the replica of a hash whose fields expire.
-    pub refuses_field_expiry: bool,
-    /// Another node could not read a name above `limits::SHORT_NAME_BYTES_MAX`.
-    pub refuses_long_keys: bool,
+    pub missing: MissingFeatures,
     pub contested: Contested,
     /// For the pops of other nodes, which may arrive late.
     creations: creations::Creations,
@@ -632,8 +629,17 @@ impl Peers {
     /// Whether commands on a key of this name must fail with `LONG_KEYS_NOT_SHARED`.
     #[inline]
     pub fn refuse_name(&self, name: &[u8]) -> bool {
-        name.len() > crate::limits::SHORT_NAME_BYTES_MAX && self.refuses_long_keys
+        name.len() > crate::limits::SHORT_NAME_BYTES_MAX && self.missing.long_keys
     }
+}
+
+/// The features that another node's release lacks. Commands must respect them on every thread, and in ordered databases.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MissingFeatures {
+    /// Hashes whose fields expire; also released entries and receipts of streams.
+    pub field_expiry: bool,
+    /// Names above `limits::SHORT_NAME_BYTES_MAX`.
+    pub long_keys: bool,
 }
 
 /// The keys that the other side of a network split may be writing now.

@@ -11,7 +11,7 @@ use super::snapshot_transfer::Bulk;
 use super::wal::Saves;
 use super::wire::Message;
 use crate::buffer::Buffer;
-use crate::engine::{self, Engine};
+use crate::engine::{self, Engine, MissingFeatures};
 use crate::ordered::mistakes::Mistake;
 use crate::ordered::places::{GROUPS_COUNT, Node, Places};
 use crate::ordered::state_machine::Machine;
@@ -80,10 +80,7 @@ pub(in crate::ordered) struct Host {
     pub is_stopping: bool,
     /// The disk has room only for deletes.
     pub is_disk_short: bool,
-    /// See `Keys::refuses_field_expiry`.
-    pub refuses_field_expiry: bool,
-    /// See `Peers::refuses_long_keys`.
-    pub refuses_long_keys: bool,
+    pub missing: MissingFeatures,
     /// A buffer for encoding replies.
     pub scratch: Buffer,
     /// The time at which the scripts so far will amount to half of the thread's time.

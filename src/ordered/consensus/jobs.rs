@@ -131,7 +131,7 @@ impl Replay {
             untidy_bytes += data.len();
             if untidy_bytes > TIDY_BYTES {
                 untidy_bytes = 0;
-                memory.tidy(&Jobs::default(), || {
+                memory.tidy(0, || {
                     machine.maintain();
                     machine.live_bytes()
                 });

@@ -12,7 +12,6 @@ use crate::arena::Arena;
 use crate::engine::{Engine, Room};
 use crate::limits;
 use crate::ordered::GROUPS_COUNT;
-use crate::ordered::consensus::jobs::Jobs;
 
 pub(in crate::ordered) struct Memory {
     pub arena: Arc<Arena>,
@@ -79,9 +78,9 @@ impl Memory {
     }
 
     /// Runs the engines' maintenance under the lower limit. `tidy` returns their live bytes. The limit does not fall while
-    /// `jobs` has a long request, whose engine is on another thread.
-    pub fn tidy(&mut self, jobs: &Jobs, tidy: impl FnOnce() -> usize) {
-        let least_bytes = if jobs.requests_count > 0 { self.arena.limit_bytes() } else { 0 };
+    /// there is a long request, whose engine is on another thread.
+    pub fn tidy(&mut self, long_requests_count: usize, tidy: impl FnOnce() -> usize) {
+        let least_bytes = if long_requests_count > 0 { self.arena.limit_bytes() } else { 0 };
         let tight_bytes = self.room_bytes.max(self.live_bytes / 4 * 5) + OPEN_BYTES;
         self.arena.set_limit(least_bytes.max(tight_bytes));
         (self.live_bytes, self.amplified_bytes) = (tidy(), 0);

@@ -15,7 +15,7 @@ use crate::call::flag;
 use crate::call::words::short_word;
 use crate::command::{Call, Command, Get, Store, Value, Verb};
 use crate::key::Key;
-use crate::limits::{INLINE_VALUE_BYTES_MAX, RESP_KEY_BYTES_MAX, item_total_bytes};
+use crate::limits::{INLINE_VALUE_BYTES_MAX, item_total_bytes};
 
 /// The places of `GET` and `SET` in the table.
 const GET: u32 = table::place_of("get");
@@ -95,7 +95,7 @@ pub(crate) fn parse_call<'a>(session: &mut Session, input: &'a [u8]) -> Option<(
         database: session.database(),
         ..Call::default()
     };
-    if key.len() > RESP_KEY_BYTES_MAX || !is_short(session, at) {
+    if !is_short(session, at) {
         return None;
     }
     let value = Value::Bytes(&input[NAME_AT..at]);

@@ -23,7 +23,7 @@ use crate::cluster::links::LinkId;
 use crate::cluster::txn::mset_sender;
 use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs, blocking};
 use crate::command::Value;
-use crate::engine::Contested;
+use crate::engine::{Contested, MissingFeatures};
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
 use crate::routing::{ShardId, Ticket};
@@ -63,9 +63,8 @@ pub struct Bridge {
     learned_at: Monotonic,
     outputs: Outputs,
     pub(super) askers: Askers,
-    /// This core counts in `SharedRing::field_expiry_refusals`, and in `long_key_refusals`.
-    refuses_field_expiry: bool,
-    refuses_long_keys: bool,
+    /// The counts of refusals in `Services` that include this core.
+    missing: MissingFeatures,
     /// The counts of contests in `Services` that include this core.
     contested: Contested,
 }
@@ -90,8 +89,7 @@ impl Bridge {
             learned_at: Monotonic::LONG_AGO,
             outputs: Outputs::default(),
             askers: Askers::default(),
-            refuses_field_expiry: false,
-            refuses_long_keys: false,
+            missing: MissingFeatures::default(),
             contested: Contested::default(),
         }
     }
@@ -232,8 +230,8 @@ impl Core {
         };
         let (peers, services, bridge) =
             (&self.context.shard.engine.peers, &self.context.mesh.shared.services, &mut self.bridge);
-        count(&services.ring.field_expiry_refusals, &mut bridge.refuses_field_expiry, peers.refuses_field_expiry);
-        count(&services.ring.long_key_refusals, &mut bridge.refuses_long_keys, peers.refuses_long_keys);
+        count(&services.ring.field_expiry_refusals, &mut bridge.missing.field_expiry, peers.missing.field_expiry);
+        count(&services.ring.long_key_refusals, &mut bridge.missing.long_keys, peers.missing.long_keys);
         count(&services.ring.cached_contests, &mut bridge.contested.cached, peers.contested.cached);
         count(&services.ring.kept_contests, &mut bridge.contested.kept, peers.contested.kept);
     }

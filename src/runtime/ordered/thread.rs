@@ -173,8 +173,7 @@ impl Thread {
             self.keyspace.set_places(founding.places);
         }
         self.links.iter_mut().for_each(|links| links.tick(self.poll.registry(), now, at));
-        self.keyspace.refuse_field_expiry(self.shared.services.ring.field_expiry_refusals.load(Relaxed) > 0);
-        self.keyspace.refuse_long_keys(self.shared.services.ring.long_key_refusals.load(Relaxed) > 0);
+        self.keyspace.set_missing_features(self.shared.services.ring.missing_features());
         self.keyspace.tick();
     }
 

@@ -57,7 +57,7 @@ impl Shared {
         images.answer_bytes_max = Some(answer_bytes_max);
         images.skips_events = !services.keyspace_events.are_on.load(Relaxed);
         images.tells_new_keys = services.keyspace_events.include_new_keys.load(Relaxed);
-        images.refuses_field_expiry = services.ring.field_expiry_refusals.load(Relaxed) > 0;
+        images.refuses_field_expiry = services.ring.missing_features().field_expiry;
         let contests =
             if self.databases.is_kept(place) { &services.ring.kept_contests } else { &services.ring.cached_contests };
         images.may_conflict = contests.load(Relaxed) > 0;

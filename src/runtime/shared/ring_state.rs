@@ -2,7 +2,7 @@
 //!
 //! Lives here: those facts, and whether the node has its share of the items. Not here: the members and the placement (`cluster::view`).
 
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
@@ -10,6 +10,7 @@ use super::outages::Outages;
 use super::slot_map::PublishedSlots;
 use crate::cluster::Conflicts;
 use crate::cluster::near_cache::subscriber::Forgets;
+use crate::engine::MissingFeatures;
 
 /// The facts of one node.
 #[derive(Debug, Default)]
@@ -47,6 +48,15 @@ impl SharedRing {
 
     pub(super) fn is_standalone(&self) -> bool {
         !self.has_nodes.load(Acquire)
+    }
+
+    /// The features that another node lacks, as any core knows.
+    pub fn missing_features(&self) -> MissingFeatures {
+        let is_missing = |cores: &AtomicU32| cores.load(Relaxed) > 0;
+        MissingFeatures {
+            field_expiry: is_missing(&self.field_expiry_refusals),
+            long_keys: is_missing(&self.long_key_refusals),
+        }
     }
 
     pub fn set_filled(&self) {

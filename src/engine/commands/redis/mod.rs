@@ -404,7 +404,7 @@ impl Here<'_> {
     /// Whether a key would become a hash with deadlines that another node cannot keep. A structure that was taken or lent returns.
     #[cold]
     fn is_first_of_refused_kind(&mut self, name: &[u8]) -> bool {
-        self.engine.peers.refuses_field_expiry
+        self.engine.peers.missing.field_expiry
             && !self.is_returned
             && self.glance(name).is_none_or(|stored| stored.kind != Kind::EXPIRING_HASH)
     }
@@ -772,7 +772,7 @@ impl Keys for Here<'_> {
     }
 
     fn refuses_field_expiry(&self) -> bool {
-        self.engine.peers.refuses_field_expiry
+        self.engine.peers.missing.field_expiry
     }
 
     fn may_conflict(&self, name: &[u8]) -> bool {

@@ -273,8 +273,7 @@ fn lead(machine: &mut Machine, body: &Body<'_>, command: &Command<'_>, setting: 
         let error = if host.is_disk_short { Error::Line(DISK_FAILED) } else { Error::OutOfMemory };
         return Executed::Answered(body.refuse(error, &mut host.scratch));
     }
-    machine.engine.peers.refuses_field_expiry = host.refuses_field_expiry;
-    machine.engine.peers.refuses_long_keys = host.refuses_long_keys;
+    machine.engine.peers.missing = host.missing;
     if machine.engine.peers.refuse_name(command.key.bytes) {
         return Executed::Answered(body.refuse(Error::Line(LONG_KEYS_NOT_SHARED), &mut host.scratch));
     }
