@@ -10,9 +10,8 @@ old_paths!(limits);
 /// Longest key of a memcached or HTTP client, in bytes. protocol.txt, *Keys*; the same for binary keys.
 pub const KEY_BYTES_MAX: usize = 250;
 
-/// Longest key of a Redis client, in bytes; the shortest has none. Redis takes 512 MB, and an ORM may use the text of a query. A
-/// key must fit into the smallest segment with its record's header, and its length into the two bytes of logs and frames.
-pub const RESP_KEY_BYTES_MAX: usize = 65_000;
+/// Longest key of a Redis client, in bytes; the shortest has none. Redis takes 512 MB, and an ORM may use the text of a query.
+pub const RESP_KEY_BYTES_MAX: usize = 64 << 10;
 
 /// Longest key that an item has, in bytes: that of a Redis client, behind the place of its database and perhaps a hash tag.
 pub const ITEM_KEY_BYTES_MAX: usize = RESP_KEY_BYTES_MAX + 7;
@@ -577,8 +576,6 @@ const _: () = assert!(PEER_PING_MS < PEER_FRESH_MS);
 const _: () = assert!(2 * PEER_LEASE_MS < LINK_DRAIN_MS_MAX);
 const _: () = assert!(INLINE_VALUE_BYTES_MAX < COPIED_VALUE_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX < LINE_BYTES_MAX);
-// A record has a header, and a reference to its value or a stub, beside its key.
-const _: () = assert!(ITEM_KEY_BYTES_MAX + 128 <= SEGMENT_BYTES_MIN);
 const _: () = assert!(
     RECEIVE_BUFFERS_BYTES + MESH_BYTES_PER_CORE + OUTPUT_BYTES_PER_CORE + (320 << 10) + HELD_BYTES_FREE + (64 << 10)
         <= CORE_BYTES

@@ -4,7 +4,7 @@
 //! ```text
 //!   record  = | length of the rest 3 | kind 1 | version 8 | fields of the kind | value |
 //!   replica = | marks 1 | expiry 4? | client flags 4? | CAS 8? | type 1, early ms 2? | uses 1? | key |      the marks tell which are there
-//!   key     = | length 2 | bytes |
+//!   key     = | length 2, or 4 from 65,535 on | bytes |
 //!
 //!   1 ITEM     replica                                5 FENCE                                 9 LONG    see `pieces`
 //!   2 CHANGE   base 8, replica                        6 FLUSH_AT         ms as version       10 PIECE
@@ -21,7 +21,7 @@
 use super::ask::Blocks;
 use crate::call::Kind;
 use crate::command::{Replica, Typing, Value};
-use crate::key::{Key, PARTITIONS_COUNT};
+use crate::key::{Key, PARTITIONS_COUNT, length};
 use crate::limits::{ITEM_KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
@@ -347,8 +347,7 @@ fn encode_replica(replica: &Replica<'_>, uses: u8, output: &mut Blocks) {
 #[inline]
 fn encode_key(key: &Key<'_>, output: &mut Blocks) {
     debug_assert!(key.bytes.len() <= ITEM_KEY_BYTES_MAX);
-    output.put(&(key.bytes.len() as u16).to_le_bytes());
-    output.put(key.bytes);
+    length::write_key(key.bytes, |bytes| output.put(bytes));
 }
 
 /// A cursor that takes fields from the front of a slice. Each method returns `None` if too few bytes are left.
@@ -406,8 +405,7 @@ impl<'a> Fields<'a> {
 
     #[inline(always)]
     fn key(&mut self) -> Option<Key<'a>> {
-        let length = self.u16().map(usize::from).filter(|&length| length <= ITEM_KEY_BYTES_MAX)?;
-        Some(Key::new(self.bytes(length)?))
+        length::read_key(&mut self.0).filter(|key| key.len() <= ITEM_KEY_BYTES_MAX).map(Key::new)
     }
 
     /// Decodes a replica, whose value is all remaining bytes, and its use count.

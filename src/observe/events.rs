@@ -178,7 +178,7 @@ pub struct Event {
     /// The kind of the event, with its details.
     pub what: What,
     key_start: u32,
-    key_bytes: u16,
+    key_bytes: u32,
 }
 
 /// The events of one core that nobody has taken yet.
@@ -204,7 +204,7 @@ impl Batch {
     /// The key of one of its events; empty where it is about none.
     pub fn key(&self, event: &Event) -> &[u8] {
         let start = event.key_start as usize;
-        &self.keys[start..start + usize::from(event.key_bytes)]
+        &self.keys[start..start + event.key_bytes as usize]
     }
 }
 
@@ -241,7 +241,7 @@ impl Events {
             what.kind().numbers().for_each(|number| self.dropped[number] += 1);
             return;
         }
-        let (key_start, key_bytes) = (self.keys.len() as u32, key.len() as u16);
+        let (key_start, key_bytes) = (self.keys.len() as u32, key.len() as u32);
         self.keys.extend_from_slice(key);
         self.list.push(Event { gid: next_gid(), at, descriptor, what, key_start, key_bytes });
     }

@@ -11,6 +11,7 @@
 
 use std::collections::HashMap;
 
+use crate::key::length;
 use crate::limits;
 
 /// The counts of operations on the keys with one prefix.
@@ -125,9 +126,7 @@ impl Prefixes {
         let mut bytes = Vec::with_capacity(self.bytes + 2 * self.table.len());
         let mut counts = Vec::with_capacity(self.table.len());
         for (prefix, row) in &self.table {
-            // A prefix is shorter than a key, whose length fits.
-            bytes.extend_from_slice(&(prefix.len() as u16).to_le_bytes());
-            bytes.extend_from_slice(prefix);
+            length::write_key(prefix, |part| bytes.extend_from_slice(part));
             counts.push(*row);
         }
         Packed { bytes, counts, others: self.others }
@@ -137,10 +136,8 @@ impl Prefixes {
     pub fn add(&mut self, packed: &Packed) {
         let mut rest = &packed.bytes[..];
         for counts in &packed.counts {
-            let Some((length, behind)) = rest.split_first_chunk() else { break };
-            let (prefix, behind) = behind.split_at(u16::from_le_bytes(*length).into());
+            let Some(prefix) = length::read_key(&mut rest) else { break };
             self.counts_of(prefix).add(counts);
-            rest = behind;
         }
         self.others.add(&packed.others);
     }
@@ -149,13 +146,11 @@ impl Prefixes {
 /// A table on its way.
 #[derive(Clone, Debug, Default)]
 pub struct Packed {
-    /// Length, in two bytes, and bytes of each prefix.
+    /// Length and bytes of each prefix.
     bytes: Vec<u8>,
     counts: Vec<Counts>,
     others: Counts,
 }
-
-const _: () = assert!(limits::ITEM_KEY_BYTES_MAX <= u16::MAX as usize);
 
 #[cfg(test)]
 mod tests {

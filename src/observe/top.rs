@@ -30,7 +30,7 @@ pub struct TopKey {
     /// As much of it as there is room for.
     key: [u8; KEY_BYTES_MAX],
     /// Its whole length.
-    key_bytes: u16,
+    key_bytes: u32,
     /// Its routing hash.
     pub(crate) hash: u64,
 }
@@ -39,17 +39,17 @@ impl TopKey {
     fn new(key: &[u8], count: u32, error: u32) -> Self {
         let mut bytes = [0; KEY_BYTES_MAX];
         bytes[..beginning(key).len()].copy_from_slice(beginning(key));
-        Self { count, error, reads: 0, key: bytes, key_bytes: key.len() as u16, hash: 0 }
+        Self { count, error, reads: 0, key: bytes, key_bytes: key.len() as u32, hash: 0 }
     }
 
     /// The key, in plain bytes; of a long one, its beginning.
     pub fn key(&self) -> &[u8] {
-        &self.key[..usize::from(self.key_bytes).min(KEY_BYTES_MAX)]
+        &self.key[..(self.key_bytes as usize).min(KEY_BYTES_MAX)]
     }
 
     /// Whether `key` is all of it.
     pub fn is_whole(&self) -> bool {
-        usize::from(self.key_bytes) <= KEY_BYTES_MAX
+        self.key_bytes as usize <= KEY_BYTES_MAX
     }
 
     /// Adds another core's samples if they are of the same key.
@@ -64,7 +64,7 @@ impl TopKey {
     }
 
     fn is(&self, key: &[u8]) -> bool {
-        usize::from(self.key_bytes) == key.len() && self.key() == beginning(key)
+        self.key_bytes as usize == key.len() && self.key() == beginning(key)
     }
 }
 

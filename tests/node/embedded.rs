@@ -168,7 +168,7 @@ fn keys_are_any_bytes_within_their_limits() {
     for key in [vec![], vec![b'k'; 251], vec![b' '; 187]] {
         assert_eq!((cache.get(&key).wait(), cache.set(&key, "v", FOREVER).wait()), (Err(Error::BadKey), Err(Error::BadKey)));
     }
-    for key in [vec![b'k'; 65_001], vec![b'k'; 100_000]] {
+    for key in [vec![b'k'; 65_537], vec![b'k'; 100_000]] {
         assert!(matches!(cache.call([b"SET", &key[..], b"v"]).wait(), Err(Error::Refused(_))));
     }
     assert_eq!(value(&cache, "k").unwrap(), b"k");

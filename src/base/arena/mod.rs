@@ -104,6 +104,8 @@ impl Arena {
     ) -> std::io::Result<Arc<Self>> {
         let segment_bytes = Self::segment_bytes_for(limit_bytes, cores);
         let ceiling_bytes = ceiling_bytes.max(limit_bytes).max(segment_bytes).next_multiple_of(segment_bytes);
+        let reserved_bytes = if segment_bytes < limits::SEGMENT_BYTES_MAX { OVERSIZED_ADDRESS_BYTES } else { 0 };
+        let segments_bytes = segments_bytes.min(SEGMENTS_BYTES_MAX - reserved_bytes);
         Ok(Arc::new(Self {
             segments: Pool::new(segment_bytes, ceiling_bytes.min(segments_bytes), true)?,
             segments_tail: Tail::default(),
@@ -543,6 +545,8 @@ impl Arena {
 
 /// Most memory of a node that lies in segments, in bytes: a slot of the index reaches no further. Memory beyond serves long values only.
 pub(crate) const SEGMENTS_BYTES_MAX: usize = 256 << 30;
+/// The part of that reach which small segments leave to the locations of records that are too long for them.
+pub(crate) const OVERSIZED_ADDRESS_BYTES: usize = 8 << 30;
 /// The memory that free units may keep resident beyond the limit: one part in so many of it, and at most so many bytes.
 const SLACK_PART: usize = 32;
 const SLACK_BYTES_MAX: usize = 4 << 20;

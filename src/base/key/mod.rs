@@ -40,6 +40,7 @@
 //! Lives here: hashing and the arithmetic of places. Not here: who owns a bucket (`placement`), where an item lies (`engine`).
 //! Hash tags follow the Redis Cluster specification, *Hash tags*.
 
+pub(crate) mod length;
 pub(crate) mod losers;
 pub(crate) mod pins;
 mod scratch;
@@ -64,7 +65,7 @@ pub const PARTITIONS_COUNT: u32 = 4096;
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
     /// The key as the client sent it: 1 to 250 bytes, any bytes (text forbids controls and spaces, binary and base64 do not). Up to
-    /// 750 where it is percent-encoded, and 0 to 65,000 from a Redis client.
+    /// 750 where it is percent-encoded, and 0 to 65,536 from a Redis client.
     pub bytes: &'a [u8],
     /// Routing hash of the key, decoded: `routing_hash(bytes)` where that is [`Encoding::Plain`].
     pub hash: u64,
@@ -383,7 +384,7 @@ fn store_pinned(place: u8, name: &[u8], buffer: &mut KeyScratch) -> Option<()> {
 }
 
 /// The error that a Redis client gets for a name that no key can have.
-pub const NAME_REFUSED: &str = "ERR a key has 65000 bytes at most";
+pub const NAME_REFUSED: &str = "ERR a key has 65536 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
 pub const TOGETHER: u8 = 128;
 /// The first place behind them, which no database has.
@@ -605,9 +606,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_0_to_65000_bytes_in_every_database() {
+    fn a_name_has_0_to_65536_bytes_in_every_database() {
         for (length, database) in
-            [0, 1, 2048, 2056, 65_000].into_iter().flat_map(|length| [0, 1, 239].map(|database| (length, database)))
+            [0, 1, 2048, 2056, 65_536].into_iter().flat_map(|length| [0, 1, 239].map(|database| (length, database)))
         {
             let (name, mut buffer) = (vec![b'n'; length], KeyBuffer::new());
             let plain = Key::in_database(&name, database, &mut buffer).expect("a key");
@@ -616,7 +617,7 @@ mod tests {
             assert_eq!((named.hash, named.bytes), (plain.hash, &name[..]));
             assert_eq!(named.decode(&mut KeyBuffer::new()).expect("the same key").bytes, plain.bytes);
         }
-        let long = vec![b'n'; 65_001];
+        let long = vec![b'n'; 65_537];
         assert!([0, 1].iter().all(|&database| Key::named(&long, database).is_none()));
         assert!([0, 1].iter().all(|&database| Key::in_database(&long, database, &mut KeyBuffer::new()).is_none()));
     }

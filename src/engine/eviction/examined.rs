@@ -15,7 +15,7 @@ pub(crate) struct Examined {
 }
 
 struct Entry {
-    key_bytes: u16,
+    key_bytes: u32,
     version: Version,
     uses: u8,
 }
@@ -31,7 +31,7 @@ impl Examined {
     pub fn iter(&self) -> impl Iterator<Item = ExaminedItem<'_>> {
         let mut keys = self.keys.as_slice();
         self.entries.iter().filter_map(move |&Entry { key_bytes, version, uses }| {
-            Some(ExaminedItem { key: keys.split_off(..usize::from(key_bytes))?, version, uses })
+            Some(ExaminedItem { key: keys.split_off(..key_bytes as usize)?, version, uses })
         })
     }
 }
@@ -58,7 +58,7 @@ impl Engine {
         let is_evictable = || !precious.contains(record.key()) || precious.evicts_if_expiring(record.key());
         if has_room && !record.is_tombstone() && is_evictable() {
             keys.extend_from_slice(record.key());
-            entries.push(Entry { key_bytes: record.key().len() as u16, version: record.version(), uses: uses as u8 });
+            entries.push(Entry { key_bytes: record.key().len() as u32, version: record.version(), uses: uses as u8 });
         }
     }
 }

@@ -98,7 +98,7 @@ impl Engine {
 
     /// Whether the memory for a store is available now. Leases the missing pages if the arena has them.
     pub(in crate::engine) fn has_room(&mut self, need: &Need) -> bool {
-        self.log.has_room(need.queue, need.group, need.record_bytes, self.spare())
+        self.log.has_room(need.queue, need.group, need.record_bytes, self.spare_beside(need))
             && (self.log.free_pages_count() >= need.pages || (self.may_lease() && self.log.lease_pages(need.pages)))
             && (!self.keeps || self.has_room_beside_kept(need))
     }
@@ -328,7 +328,7 @@ impl Engine {
     /// Leases the missing memory, or gives free memory of one kind back to lease the other. False when neither can be done.
     fn exchange(&mut self, demand: Demand<'_>) -> bool {
         let Demand::Record(need) = demand else { return self.give_free_back() > 0 };
-        let spare = self.spare();
+        let spare = self.spare_beside(need);
         if !self.log.has_room(need.queue, need.group, need.record_bytes, spare) {
             let unneeded = self.log.free_pages_count().saturating_sub(need.pages) * PAGE_BYTES;
             let given = unneeded >= self.log.segment_bytes() && self.log.give_pages_back(need.pages) > 0;
@@ -773,6 +773,12 @@ impl Engine {
     /// Free segments that stores leave for the copies that a drain makes. A tiny shard has none to spare, and copies less.
     pub(in crate::engine) fn spare(&self) -> usize {
         usize::from(self.log.held_bytes() >= SPARE_SEGMENTS_MIN * self.log.segment_bytes())
+    }
+
+    /// Free segments that a store needs beside the one for its record.
+    #[inline]
+    fn spare_beside(&self, need: &Need) -> usize {
+        self.spare() + self.log.more_segments(need.record_bytes)
     }
 
     /// Bytes of the arena that this shard holds, without kept items.

@@ -160,7 +160,7 @@ impl Engine {
         };
         if replica.tombstone
             || typing.kind != Kind::STRING
-            || key.bytes.len() + value.len() >= PAGE_BYTES
+            || value.len() >= PAGE_BYTES
             || self.index.first_match(hash).is_some()
         {
             return false;
@@ -206,19 +206,15 @@ impl Engine {
             return Ok(Form::Body(body.clone()));
         }
         // A long key alone is no reason for an extent, which would have no pages.
-        let record_bytes = shape.record_bytes();
-        if record_bytes <= self.log.record_bytes_max()
-            || (shape.value_bytes < PAGE_BYTES && record_bytes <= self.log.segment_bytes())
-        {
+        if shape.record_bytes() <= self.log.record_bytes_max() || shape.value_bytes < PAGE_BYTES {
             return Ok(Form::Record);
         }
         let value_bytes = std::mem::replace(&mut shape.value_bytes, EXTENT_ID_BYTES);
         shape.extended = true;
-        // The bytes behind the last whole page stay in the record, unless its key leaves them no room.
-        let paged = Shape { value_bytes: EXTENT_ID_BYTES + pages_bytes(value_bytes), ..*shape };
-        if value_bytes <= limits::COPIED_VALUE_BYTES_MAX && paged.record_bytes() <= self.log.segment_bytes() {
-            *shape = paged;
-            return Ok(Form::Pages(value_bytes / PAGE_BYTES));
+        if value_bytes <= limits::COPIED_VALUE_BYTES_MAX {
+            let pages = value_bytes / PAGE_BYTES;
+            shape.value_bytes += pages_bytes(value_bytes);
+            return Ok(Form::Pages(pages));
         }
         Ok(Form::Body(self.body_of(write, value_bytes, now)?))
     }

@@ -11,7 +11,7 @@
 
 use super::{FrameError, Reader};
 use crate::command::{Arithmetic, Call, Command, Delete, Get, Store, StoreMode, Value, Verb};
-use crate::key::{Encoding, Key};
+use crate::key::{Encoding, Key, length};
 use crate::limits::ITEM_KEY_BYTES_MAX;
 use crate::time::Exptime;
 
@@ -47,8 +47,11 @@ pub fn write_execute(command: &Command<'_>, framing: [u8; FRAMING_BYTES], words:
     fixed[..8].copy_from_slice(&framing);
     fixed[8..16].copy_from_slice(&dropped.to_le_bytes());
     fixed[16] = command.key.encoding.to_byte();
-    fixed[17..].copy_from_slice(&(command.key.bytes.len() as u16).to_le_bytes());
+    fixed[17..].copy_from_slice(&length::front(command.key.bytes.len()));
     output.extend_from_slice(&fixed);
+    if let Some(rest) = length::rest(command.key.bytes.len()) {
+        output.extend_from_slice(&rest);
+    }
     output.extend_from_slice(command.key.bytes);
     output.extend_from_slice(&(words.len() as u16).to_le_bytes());
     if !words.is_empty() {
@@ -64,8 +67,7 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
     framing.copy_from_slice(reader.take(FRAMING_BYTES)?);
     let dropped = reader.u64()?;
     let encoding = Encoding::from_byte(reader.u8()?).ok_or(FrameError("a key in no encoding"))?;
-    let key_bytes = usize::from(reader.u16()?);
-    let key = reader.take(key_bytes)?;
+    let key = reader.key()?;
     let words_bytes = usize::from(reader.u16()?);
     let words = reader.take(words_bytes)?;
     reader.end()?;
@@ -88,8 +90,8 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
 pub(super) fn read_plain_get(meta: &[u8]) -> Option<Execute<'_>> {
     let (fixed, rest) = meta.strip_prefix(&[VERB_PLAIN_GET])?.split_first_chunk::<FIXED_BYTES>()?;
     let (key, words_bytes) = rest.split_last_chunk::<2>()?;
-    let key_bytes = usize::from(u16::from_le_bytes([fixed[17], fixed[18]]));
-    if fixed[8..17] != [0; 9] || key_bytes != key.len() || key_bytes > ITEM_KEY_BYTES_MAX || *words_bytes != [0; 2] {
+    let key_bytes = u16::from_le_bytes([fixed[17], fixed[18]]);
+    if fixed[8..17] != [0; 9] || usize::from(key_bytes) != key.len() || key_bytes == length::ESCAPE || *words_bytes != [0; 2] {
         return None;
     }
     Some(Execute { command: Command::plain_get(Key::from_client_inline(key)), framing: *fixed.first_chunk()?, words: &[] })
@@ -355,10 +357,10 @@ mod tests {
             let general = format!("{:?}", read_execute(meta, Value::EMPTY).ok());
             read_plain_get(meta).is_none_or(|short| format!("{:?}", Some(short)) == general)
         };
-        for name in [&b""[..], b"key", b"{tag}key", b"\0\x01escaped", &[b'k'; ITEM_KEY_BYTES_MAX + 1]] {
+        for name in [&b""[..], b"key", b"{tag}key", b"\0\x01escaped", &[b'k'; 65_534], &[b'k'; 65_535]] {
             let mut meta = Vec::new();
             write_execute(&Command::plain_get(Key::new(name)), [1, 2, 3, 4, 5, 6, 7, 8], b"", &mut meta);
-            assert_eq!(read_plain_get(&meta).is_some(), name.len() <= ITEM_KEY_BYTES_MAX);
+            assert_eq!(read_plain_get(&meta).is_some(), name.len() < 65_535);
             for at in (0..meta.len()).filter(|&at| at < 40 || at + 2 >= meta.len()) {
                 let mut damaged = meta.clone();
                 damaged[at] ^= 1;

@@ -269,11 +269,11 @@ mod tests {
     #[test]
     fn keys_of_any_length_arrive_and_longer_ones_are_refused() {
         let now = Horizon::at(Timestamp { unix_ms: 1 << 40 });
-        for length in [0, 255, 256, ITEM_KEY_BYTES_MAX, ITEM_KEY_BYTES_MAX + 1] {
-            let (mut copies, mut versions, key) = (Copies::default(), Vec::new(), vec![b'k'; length]);
-            copies.push(&replica(&key, b"value"), Along::default(), 0);
+        for length in [0, 255, 256, 65_534, 65_535, ITEM_KEY_BYTES_MAX, ITEM_KEY_BYTES_MAX + 1] {
+            let (mut meta, mut versions, key) = (Vec::new(), Vec::new(), vec![b'k'; length]);
+            write_replica(&replica(&key, b"value"), Along::default(), &mut meta);
             write_version_of(&key, Version::from_bits(9), &mut versions);
-            let copy = read_copy(&mut copies.bytes(), now).map(|copy| copy.unwrap().0.replica.key.bytes.len());
+            let copy = read_replica(&meta, Value::EMPTY, now).map(|put| put.replica.key.bytes.len());
             let version = read_version_of(&mut &versions[..], now).map(|entry| entry.unwrap().0.bytes.len());
             let expected = (length <= ITEM_KEY_BYTES_MAX).then_some(length);
             assert_eq!((copy.ok(), version.ok()), (expected, expected));

@@ -13,7 +13,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Frame, FrameError, Horizon, Kind, Reader, read_key};
-use crate::key::{Key, PARTITIONS_COUNT};
+use crate::key::{Key, PARTITIONS_COUNT, length};
 use crate::limits::{INLINE_VALUE_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use crate::version::Version;
 
@@ -64,8 +64,7 @@ pub fn read_digest(list: &mut &[u8]) -> Result<Option<(u32, Digest)>, FrameError
 
 /// Writes an entry of the value of a `Versions`: a plain key and its version.
 pub fn write_version_of(key: &[u8], version: Version, output: &mut Vec<u8>) {
-    output.extend_from_slice(&(key.len() as u16).to_le_bytes());
-    output.extend_from_slice(key);
+    length::write_key(key, |bytes| output.extend_from_slice(bytes));
     output.extend_from_slice(&version.bits().to_le_bytes());
 }
 
@@ -75,8 +74,7 @@ pub fn read_version_of<'a>(list: &mut &'a [u8], horizon: Horizon) -> Result<Opti
         return Ok(None);
     }
     let mut reader = Reader(list);
-    let key_bytes = usize::from(reader.u16()?);
-    let key = read_key(reader.take(key_bytes)?)?;
+    let key = read_key(reader.key()?)?;
     let version = reader.version(horizon)?;
     *list = reader.0;
     Ok(Some((key, version)))

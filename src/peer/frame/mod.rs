@@ -28,7 +28,7 @@ pub(in crate::peer) mod units;
 use crate::buffer::Buffer;
 use crate::call::Kind as ValueKind;
 use crate::command::{Replica, Typing, Value};
-use crate::key::{Key, PARTITIONS_COUNT};
+use crate::key::{Key, PARTITIONS_COUNT, length};
 use crate::limits::{
     CHANGES_BYTES_MAX, INLINE_VALUE_BYTES_MAX, ITEM_KEY_BYTES_MAX, KEY_BYTES_MAX, META_OPAQUE_BYTES_MAX,
     PEER_CLOCK_SKEW_MS_MAX, PEER_LEASE_MS, PEER_META_BYTES_MAX,
@@ -506,8 +506,7 @@ pub fn write_replica(replica: &Replica<'_>, along: Along<'_>, output: &mut Vec<u
     output.extend_from_slice(&replica.cas_override.unwrap_or(0).to_le_bytes());
     output.push(replica.typing.kind.0);
     output.extend_from_slice(&replica.typing.early_ms.to_le_bytes());
-    output.extend_from_slice(&(replica.key.bytes.len() as u16).to_le_bytes());
-    output.extend_from_slice(replica.key.bytes);
+    length::write_key(replica.key.bytes, |bytes| output.extend_from_slice(bytes));
     output.push(along.missing.len() as u8);
     let committed_through = along.committed_through.map(Version::bits);
     along.missing.iter().chain(&committed_through).for_each(|number| output.extend_from_slice(&number.to_le_bytes()));
@@ -537,8 +536,7 @@ pub fn read_replica<'a>(meta: &'a [u8], value: Value<'a>, horizon: Horizon) -> R
     if typing.early_ms > 999 {
         return Err(FrameError("an item that ends more than a second before its expiry"));
     }
-    let key_bytes = usize::from(reader.u16()?);
-    let key = read_key(reader.take(key_bytes)?)?;
+    let key = read_key(reader.key()?)?;
     let mut missing = arrayvec::ArrayVec::new();
     for _ in 0..reader.u8()? {
         let node_hash = reader.u64()?;
@@ -682,9 +680,13 @@ pub(crate) struct Reader<'a>(pub &'a [u8]);
 impl<'a> Reader<'a> {
     #[inline]
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], FrameError> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(FrameError("a frame shorter than what it says"))?;
-        self.0 = rest;
-        Ok(taken)
+        self.0.split_off(..count).ok_or(TOO_SHORT)
+    }
+
+    /// Takes the length of a key, and its bytes.
+    #[inline]
+    fn key(&mut self) -> Result<&'a [u8], FrameError> {
+        length::read_key(&mut self.0).ok_or(TOO_SHORT)
     }
 
     #[inline]
@@ -734,7 +736,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-const _: () = assert!(ITEM_KEY_BYTES_MAX <= u16::MAX as usize && ITEM_KEY_BYTES_MAX + 1024 <= PEER_META_BYTES_MAX);
+const TOO_SHORT: FrameError = FrameError("a frame shorter than what it says");
+const _: () = assert!(ITEM_KEY_BYTES_MAX + 1024 <= PEER_META_BYTES_MAX);
 const _: () = assert!(PARTITIONS_TOLD_MAX * PARTITION_BYTES <= INLINE_VALUE_BYTES_MAX);
 const _: () = assert!(PEER_LEASE_MS / LIFE_UNIT_MS <= u8::MAX as u64);
 const _: () = assert!(KEY_BYTES_MAX + crate::limits::LINE_BYTES_MAX + META_OPAQUE_BYTES_MAX + 256 <= PEER_META_BYTES_MAX);

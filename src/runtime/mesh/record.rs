@@ -27,7 +27,7 @@ use crate::arena::Body;
 use crate::buffer::Buffer;
 use crate::command::{Command, Set, Value, Verb};
 use crate::key::{Encoding, Key};
-use crate::limits::{KEY_BYTES_MAX, QUEUE_BYTES_MIN};
+use crate::limits::{KEY_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_BYTES_MIN};
 use crate::protocol::{Framing, Head, Session, fast_path};
 use crate::routing::Ticket;
 use crate::runtime::connection::peer::Peer;
@@ -69,11 +69,12 @@ pub struct RequestHead {
     hash: u64,
     verb: Verb,
     framing: Head,
-    key_bytes: u16,
+    key_bytes: u32,
     key_encoding: Encoding,
     key_tagged: bool,
     words_bytes: u16,
-    value_bytes: u32,
+    /// Bytes of the value in the record.
+    value_bytes: u16,
     carried: Carried,
     /// Key and words, where they are longer than the record may be.
     names: Option<Box<[u8]>>,
@@ -170,6 +171,8 @@ const _: () = assert!(align_of::<RequestHead>() <= 8 && align_of::<ReplyHead>() 
 const _: () = assert!(align_of::<PlainHead>() <= 8);
 /// The smallest queue takes a command with the longest key of a memcached client and a few words in its record.
 const _: () = assert!(size_of::<RequestHead>() + KEY_BYTES_MAX + 64 <= QUEUE_BYTES_MIN / 4 - RECORD_HEAD_BYTES);
+// Two bytes take the length of anything that lies in a record.
+const _: () = assert!(QUEUE_BYTES_MAX / 4 - RECORD_HEAD_BYTES <= u16::MAX as usize);
 
 impl Writer {
     /// Writes a command for another core, which a node may have executed that has gone away, if `repeated_since` is one. False, and
@@ -192,11 +195,11 @@ impl Writer {
             hash: command.key.hash,
             verb: command.verb,
             framing: framing.head,
-            key_bytes: key.len() as u16,
+            key_bytes: key.len() as u32,
             key_encoding: command.key.encoding,
             key_tagged: command.key.has_hash_tag,
             words_bytes: words.len() as u16,
-            value_bytes: inline.len() as u32,
+            value_bytes: inline.len() as u16,
             carried,
             names: names.is_empty().then(|| [key, words].concat().into()),
         };

@@ -15,9 +15,9 @@ type Name = (u8, String);
 
 /// Names of the lengths at which some place writes them otherwise, and so many of the longest that a node cannot tell of them in one answer.
 fn names() -> Vec<Name> {
-    let lengths = [0, 1, 250, 251, 254, 255, 256, 2048, 2056, 20_000, 65_000].map(|length| "k".repeat(length));
+    let lengths = [0, 1, 250, 251, 254, 255, 256, 2048, 2056, 20_000, 65_529, 65_535, 65_536].map(|length| "k".repeat(length));
     let more = (0..1500).map(|number| (0, format!("{number:0>2048}")));
-    let more = more.chain((0..100).map(|number| (0, format!("{number:0>65000}"))));
+    let more = more.chain((0..100).map(|number| (0, format!("{}{number:08}", "0".repeat(65_528)))));
     lengths.into_iter().flat_map(|name| [(0, name.clone()), (3, name)]).chain(more).collect()
 }
 
@@ -155,7 +155,7 @@ fn a_full_ring_lists_many_long_keys() {
     for database in [0, 3] {
         client.ask(&format!("SELECT {database}"));
         for count in 1..=160 {
-            assert_eq!(client.ask(&format!("SET {count:z<65000} v")), "OK");
+            assert_eq!(client.ask(&format!("SET {count:z<8}{} v", "z".repeat(65_528))), "OK");
             if count % 40 == 0 {
                 let listed = client.ask("KEYS [^~]*");
                 assert_eq!(listed.split(' ').count(), count, "{listed:.200}");

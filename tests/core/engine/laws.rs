@@ -308,7 +308,7 @@ fn long_keys_fit_as_short_ones_do() {
     }
 }
 
-/// A segment holds only one or two such keys, and compaction could move them from segment to segment for ever.
+/// A segment would hold only one or two such keys, and compaction could move them from segment to segment for ever.
 #[test]
 #[ignore = "slow"]
 fn the_longest_keys_are_stored_and_then_left_in_peace() {
@@ -318,7 +318,7 @@ fn the_longest_keys_are_stored_and_then_left_in_peace() {
             shards.key_bytes = random.pick(&[0, key_bytes / 2, key_bytes, key_bytes]);
             shards.store(log_uniform(&mut random, 1.0, 8000.0), "the longest keys");
         }
-        assert!(shards.held() > 0.5, "{key_bytes}: {:.3} are held", shards.held());
+        assert!(shards.held() > 0.85, "{key_bytes}: {:.3} are held", shards.held());
         shards.arena.set_limit(4 << 20);
         (0..1000).for_each(|_| shards.tick());
         shards.arena.set_limit(8 << 20);

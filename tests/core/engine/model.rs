@@ -95,7 +95,7 @@ fn key_bytes(random: &mut Random, keys: u64) -> Vec<u8> {
         // Around what the header of a record tells of its key's length, and the longest.
         2 => {
             let length = [251, 254, 255, 256, 257, 1024, limits::ITEM_KEY_BYTES_MAX][(number / 7 % 7) as usize];
-            format!("{number:0length$}").into_bytes()
+            format!("{}{number:020}", "0".repeat(length - 20)).into_bytes()
         }
         3 if number == 3 => Vec::new(),
         _ => format!("key{number}").into_bytes(),

@@ -43,7 +43,7 @@ fn write(server: &Node) {
         many(|index| format!("element{index}")),
         many(|index| format!("member{index}")),
         many(|index| format!("{index}.25 member{index}")),
-        "k".repeat(65_000),
+        "k".repeat(65_536),
     );
     let mut client = connect(server);
     for command in commands.split(';') {
@@ -55,7 +55,7 @@ fn write(server: &Node) {
 /// The keys of a node with their ends and values. Checks the long key too, if the format has it.
 fn read(server: &Node, format: u16) -> BTreeMap<String, Vec<String>> {
     if format >= LONG_KEYS_FORMAT {
-        connect(server).ask(array("SELECT 4") + &array(&format!("GET {}", "k".repeat(65_000))), "+OK\r\n$4\r\nlong\r\n");
+        connect(server).ask(array("SELECT 4") + &array(&format!("GET {}", "k".repeat(65_536))), "+OK\r\n$4\r\nlong\r\n");
     }
     connect(server).ask("mg flagged f c\r\n", "HD f77 c123456\r\n");
     let (mut client, mut items) = (connect(server), BTreeMap::new());

@@ -37,7 +37,7 @@ class Draw(random.Random):
     # Three keys of each type, which are also met by commands of other types now and then.
     KEYS = [b"%b%d" % (kind, number) for kind in (b"s", b"h", b"l", b"m", b"z", b"b", b"p", b"x") for number in (1, 2, 3)]
     # The longest names that we take, and lengths at which some place of ours writes them otherwise. The empty one is a key as well.
-    NAMES_BYTES = [0, 250, 251, 254, 255, 256, 2048, 2056, 20000, 65000]
+    NAMES_BYTES = [0, 250, 251, 254, 255, 256, 2048, 2056, 20000, 65536]
     # A sorted set whose scores are all the same: of others, ranges of texts mean nothing. No other group writes it.
     EQUALS = b"equals"
     # What is at a border somewhere: of an encoding, a width, a parser.

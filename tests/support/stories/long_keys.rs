@@ -6,8 +6,8 @@
 use crate::redis::Redis;
 
 /// The text of an SQL query, and the longest name.
-const NAMES_BYTES: [usize; 2] = [4600, 65_000];
-/// Beside the longest key, these lie in the record, in a short body, in pages with a short and a long rest, and in a long body.
+const NAMES_BYTES: [usize; 2] = [4600, 65_536];
+/// Beside the longest key, these lie in the record, in pages with a short and a long rest, and in a body.
 const VALUES_BYTES: [usize; 7] = [0, 400, 600, 4100, 7000, 17_000, 100_000];
 /// Packed, packed beyond a record's room, and a structure.
 const ELEMENTS_COUNTS: [usize; 3] = [1, 40, 400];

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::Location;
+use super::{Location, Oversized};
 use crate::arena::{Body, PAGE_BYTES, Segment};
 use crate::call::Large;
 use crate::time::Expiry;
@@ -87,8 +87,6 @@ pub(in crate::engine) struct Extent {
     pub live_items: u32,
     /// Bytes of live records whose values are extents.
     pub(super) heads_bytes: u32,
-    /// Bytes of live records that take more than an eighth of the segment, as only those of long keys do.
-    pub(super) oversized_bytes: u32,
     /// No record expires later; `NEVER_S` if one never does.
     pub expiry_max_s: u32,
     /// No short item in it expires earlier; `NEVER_S` if none has an expiry.
@@ -115,6 +113,8 @@ pub(in crate::engine) struct QueueTime {
 /// The contents of an extent.
 pub(super) enum Content {
     Segment(Segment),
+    /// One record that is too long to share a segment. It counts as a sealed segment of its own length.
+    Oversized(Oversized),
     /// The value, and the location of its record.
     Body(Arc<Body>, Location),
     /// The number of pages, and the location of the record that lists them.
@@ -128,6 +128,7 @@ impl Extent {
     pub(super) fn footprint_bytes(&self, segment_bytes: usize) -> usize {
         match &self.content {
             Content::Segment(_) => segment_bytes,
+            Content::Oversized(record) => record.footprint_bytes(),
             Content::Body(body, _) => body.footprint_bytes(),
             Content::Pages(count, _) => *count as usize * PAGE_BYTES,
             Content::Large(_, bytes, _) => *bytes,
@@ -136,19 +137,20 @@ impl Extent {
 
     /// Counts a record of `bytes` that is written to this segment.
     #[inline]
-    pub(super) fn add_record(&mut self, bytes: usize, segment_bytes: usize, expiry_max_s: u32, version: Version) {
+    pub(super) fn add_record(&mut self, bytes: usize, expiry_max_s: u32, version: Version) {
         self.live_bytes += bytes as u32;
-        self.oversized_bytes += oversized_bytes(bytes as u32, segment_bytes);
         self.live_items += 1;
         self.note_expiry(expiry_max_s);
         self.version_max = self.version_max.max(version);
     }
 
-    /// The eighths of this segment that are live, rounded down. An oversized record counts twice: it may leave as many bytes
-    /// unused wherever it is copied to, so compaction would never end.
+    /// The eighths of this segment that are live, rounded down.
     #[inline]
     pub(super) fn live_eighths(&self, segment_shift: u32) -> usize {
-        ((self.live_bytes + self.oversized_bytes) as usize * 8) >> segment_shift
+        match self.content {
+            Content::Oversized(_) => self.live_items as usize * 8,
+            _ => (self.live_bytes as usize * 8) >> segment_shift,
+        }
     }
 
     /// Notes the new expiry of one of its records, in the form of `expiry_max_s`.
@@ -172,16 +174,10 @@ impl Extent {
     /// Where the record of a long value lies; `None` for a segment.
     pub fn value_record(&self) -> Option<Location> {
         match self.content {
-            Content::Segment(_) => None,
+            Content::Segment(_) | Content::Oversized(_) => None,
             Content::Body(_, location) | Content::Pages(_, location) | Content::Large(_, _, location) => Some(location),
         }
     }
-}
-
-/// A record's part of `Extent::oversized_bytes`.
-#[inline]
-pub(super) fn oversized_bytes(record_bytes: u32, segment_bytes: usize) -> u32 {
-    if record_bytes as usize > segment_bytes / 8 { record_bytes } else { 0 }
 }
 
 /// An expiry as `Extent::expiry_max_s` counts it.

@@ -20,7 +20,7 @@
 //! is evicted alone and weighed by its bytes. Its record (header, key, number of the extent) lies in a segment like any other.
 //!
 //! Lives here: the locations of bytes, live and dead counts. Submodules: `extent` (metadata), `queues` (order), `holes` (reuse of
-//! dead records), `lazy_free` (freeing in pieces), `prefetch`, `structures`.
+//! dead records), `lazy_free` (freeing in pieces), `oversized` (records of long keys), `prefetch`, `structures`.
 //! Not here: keys (`index`), victims (`eviction`), the record layout (`item`).
 //! Unsafe lives here: records are read and written at addresses computed from their location.
 
@@ -42,6 +42,7 @@ use crate::version::Version;
 mod extent;
 mod holes;
 mod lazy_free;
+mod oversized;
 mod prefetch;
 mod queues;
 mod structures;
@@ -50,10 +51,11 @@ use self::lazy_free::Leaving;
 use extent::{Content, QueueTime};
 pub(in crate::engine) use extent::{Extent, Queue, State, expiry_max_of};
 use holes::{BIRTHS, Hole, Holes};
+use oversized::Oversized;
 pub(in crate::engine) use prefetch::prefetch_record;
 use queues::Queues;
 
-/// The start of a record, in units of 2 bytes from the arena's base.
+/// The start of a record, in units of 2 bytes from the arena's base. Locations behind the last segment name oversized records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) struct Location(pub u64);
 
@@ -74,8 +76,8 @@ pub(in crate::engine) struct Log {
     open: [[u32; GROUPS_MAX]; Queue::ALL.len()],
     free: Vec<Segment>,
     free_pages: Vec<u32>,
-    /// Number of sealed segments, and their live bytes.
-    sealed_count: usize,
+    /// Bytes of sealed segments, and the live ones among them.
+    sealed_bytes: usize,
     sealed_live_bytes: usize,
     /// Segments with many dead bytes.
     candidates: CompactionCandidates,
@@ -90,6 +92,8 @@ pub(in crate::engine) struct Log {
     cores: usize,
     /// Bytes of long values.
     values_bytes: usize,
+    /// Bytes of oversized records, dead ones included.
+    oversized_bytes: usize,
     /// Bytes of live records.
     pub live_bytes: usize,
     /// Removed long structures that are still being freed.
@@ -114,7 +118,7 @@ impl Log {
             open: [[NONE; GROUPS_MAX]; _],
             free: Vec::new(),
             free_pages: Vec::new(),
-            sealed_count: 0,
+            sealed_bytes: 0,
             sealed_live_bytes: 0,
             candidates: CompactionCandidates::default(),
             holes: Holes::default(),
@@ -123,6 +127,7 @@ impl Log {
             groups: 1,
             cores: usize::from(cores.max(1)),
             values_bytes: 0,
+            oversized_bytes: 0,
             live_bytes: 0,
             leaving: Leaving::new(arena),
             arena: arena.clone(),
@@ -145,9 +150,10 @@ impl Log {
         self.segment_bytes() / limits::RECORDS_PER_SEGMENT_MIN
     }
 
-    /// Bytes of the arena that the log holds: segments, pages and long values, free ones included.
+    /// Bytes of the arena that the log holds: segments, oversized records, pages and long values, free ones included.
     pub fn held_bytes(&self) -> usize {
-        (self.segments_count + self.free.len()) * self.segment_bytes() + self.free_pages.len() * PAGE_BYTES + self.values_bytes
+        let units_bytes = (self.segments_count + self.free.len()) * self.segment_bytes() + self.free_pages.len() * PAGE_BYTES;
+        units_bytes + self.oversized_bytes + self.values_bytes
     }
 
     /// Bytes of long values.
@@ -212,7 +218,7 @@ impl Log {
     /// The segment that a record lies in.
     #[inline]
     pub fn extent_of(&self, location: Location) -> u32 {
-        self.owner[self.owner_index(location)].wrapping_sub(1)
+        self.owner.get(self.owner_index(location)).map_or_else(|| self.oversized_id(location), |owner| owner.wrapping_sub(1))
     }
 
     /// See [`prefetch_record`].
@@ -225,16 +231,21 @@ impl Log {
     #[inline]
     fn pointer(&self, location: Location, bytes: usize) -> *mut u8 {
         let offset = location.0 as usize * UNIT_BYTES;
-        let within = offset & self.segment_mask;
-        assert!(within + bytes <= self.segment_mask + 1 && offset < self.end_bytes);
+        if self.is_oversized_at(location) {
+            return self.oversized_pointer(location, bytes);
+        }
+        assert!((offset & self.segment_mask) + bytes <= self.segment_mask + 1);
         debug_assert_ne!(self.owner[offset >> self.segment_shift], 0);
-        // SAFETY: the segment lies inside the mapping (its start is asserted to) and the bytes inside the segment.
+        // SAFETY: the segment lies inside the mapping (its start was checked to) and the bytes inside the segment.
         unsafe { self.base.as_ptr().add(offset) }
     }
 
     /// The record at a location that came from the index or from a walk over a segment.
     #[inline]
     pub fn record(&self, location: Location) -> Record<'_> {
+        if self.is_oversized_at(location) {
+            return Record::new(self.oversized_record(location));
+        }
         let head = self.pointer(location, item::HEADER_BYTES);
         // SAFETY: in bounds (asserted); segments of the log belong to it, their bytes are initialised, and `&self` keeps
         // writers out.
@@ -300,6 +311,9 @@ impl Log {
     /// The bytes from a record to the end of its segment, for a caller that finds the record's length itself.
     #[inline(always)]
     pub fn rest(&self, location: Location) -> &[u8] {
+        if self.is_oversized_at(location) {
+            return self.oversized_record(location);
+        }
         self.front(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
     }
 
@@ -338,7 +352,7 @@ impl Log {
             Content::Large(Some(large), ..) => Value::Large(&**large),
             // A command has taken the structure out, and only that command sees this value.
             Content::Large(None, ..) => Value::EMPTY,
-            Content::Segment(_) => unreachable!("a record names an extent that is no value"),
+            Content::Segment(_) | Content::Oversized(_) => unreachable!("a record names an extent that is no value"),
         }
     }
 
@@ -350,7 +364,12 @@ impl Log {
 
     #[cold]
     fn footprint_of(&self, record: Record<'_>) -> usize {
-        record.extent().map_or(0, |id| self.extent(id).footprint_bytes(self.segment_bytes()))
+        record.extent().map_or(0, |id| self.footprint_bytes(id))
+    }
+
+    /// Bytes of the arena that an extent takes.
+    pub fn footprint_bytes(&self, id: u32) -> usize {
+        self.extent(id).footprint_bytes(self.segment_bytes())
     }
 
     /// Whether `append` will succeed. `spare` free segments are not to be touched.
@@ -362,13 +381,16 @@ impl Log {
     #[inline]
     pub fn fits_open(&self, queue: Queue, group: u8, bytes: usize) -> bool {
         let id = self.open[queue as usize][group as usize];
-        id != NONE && self.extents[id as usize].used_bytes as usize + bytes <= self.segment_bytes()
+        id != NONE && self.extents[id as usize].used_bytes as usize + bytes <= self.segment_bytes() && !self.is_oversized(bytes)
     }
 
     /// Allocates a record at the end of its queue and group. `has_room` must hold, and the caller must write the record at once.
     pub fn append(&mut self, queue: Queue, group: u8, bytes: usize, expiry: Expiry, version: Version) -> Location {
         debug_assert_eq!(bytes % UNIT_BYTES, 0);
         if !self.fits_open(queue, group, bytes) {
+            if self.is_oversized(bytes) {
+                return self.append_oversized(queue, group, bytes, expiry, version);
+            }
             self.seal(queue, group);
             self.open(queue, group);
         }
@@ -378,7 +400,7 @@ impl Log {
         let Content::Segment(segment) = &extent.content else { unreachable!("an open extent is a segment") };
         let offset = segment.index() as usize * segment_bytes + extent.used_bytes as usize;
         extent.used_bytes += bytes as u32;
-        extent.add_record(bytes, segment_bytes, expiry_max_of(expiry), version);
+        extent.add_record(bytes, expiry_max_of(expiry), version);
         self.live_bytes += bytes;
         Location((offset / UNIT_BYTES) as u64)
     }
@@ -391,9 +413,13 @@ impl Log {
             return;
         }
         self.pass(id, queue);
+        self.count_sealed(id);
+    }
+
+    fn count_sealed(&mut self, id: u32) {
         let extent = &mut self.extents[id as usize];
         extent.state = State::Sealed;
-        self.sealed_count += 1;
+        self.sealed_bytes += extent.footprint_bytes(self.segment_mask + 1);
         self.sealed_live_bytes += extent.live_bytes as usize;
         self.candidates.put(id, extent.live_eighths(self.segment_shift));
     }
@@ -422,7 +448,6 @@ impl Log {
             live_bytes: 0,
             live_items: 0,
             heads_bytes: 0,
-            oversized_bytes: 0,
             expiry_max_s: 0,
             expiry_min_s: NEVER_S,
             scan_at_s: NEVER_S,
@@ -462,25 +487,25 @@ impl Log {
         self.candidates.take(id);
         let extent = &mut self.extents[id as usize];
         extent.state = State::Draining;
-        self.sealed_count -= 1;
+        self.sealed_bytes -= extent.footprint_bytes(self.segment_mask + 1);
         self.sealed_live_bytes -= extent.live_bytes as usize;
     }
 
     /// Puts a partly drained segment back at the end of its queue, with its remaining records.
     pub fn stop_draining(&mut self, id: u32) {
-        let extent = &mut self.extents[id as usize];
-        extent.state = State::Sealed;
-        self.sealed_count += 1;
-        self.sealed_live_bytes += extent.live_bytes as usize;
-        self.candidates.put(id, extent.live_eighths(self.segment_shift));
-        self.queues.push(extent.queue, id, &mut self.extents);
+        self.count_sealed(id);
+        self.queues.push(self.extent(id).queue, id, &mut self.extents);
     }
 
     /// Frees a segment that was drained.
     pub fn finish_draining(&mut self, id: u32) {
         let extent = self.extents.remove(id as usize);
         assert!(extent.state == State::Draining && extent.live_items == 0 && extent.live_bytes == 0);
-        let Content::Segment(segment) = extent.content else { unreachable!("only segments are drained") };
+        let segment = match extent.content {
+            Content::Segment(segment) => segment,
+            Content::Oversized(record) => return self.release_oversized(&record),
+            _ => unreachable!("only segments are drained"),
+        };
         self.owner[segment.index() as usize] = 0;
         self.segments_count -= 1;
         if DirectMistake::ReuseWaits.is_planted() {
@@ -495,9 +520,13 @@ impl Log {
         if offset >= extent.used_bytes {
             return None;
         }
-        let Content::Segment(segment) = &extent.content else { return None };
-        let start = segment.index() as usize * self.segment_bytes() + offset as usize;
-        let location = Location((start / UNIT_BYTES) as u64);
+        let location = match &extent.content {
+            Content::Segment(segment) => {
+                Location(((segment.index() as usize * self.segment_bytes() + offset as usize) / UNIT_BYTES) as u64)
+            }
+            Content::Oversized(_) => self.oversized_location(id),
+            _ => return None,
+        };
         Some((location, offset + self.record(location).record_bytes() as u32))
     }
 
@@ -514,7 +543,6 @@ impl Log {
         extent.heads_bytes -= if extended { bytes } else { 0 };
         let before = extent.live_eighths(self.segment_shift);
         extent.live_bytes -= bytes;
-        extent.oversized_bytes -= extent::oversized_bytes(bytes, self.segment_mask + 1);
         extent.live_items -= 1;
         self.live_bytes -= bytes as usize;
         if extent.state != State::Sealed {
@@ -529,10 +557,9 @@ impl Log {
 
     /// A sealed segment with many dead bytes. With `all_dead`, when there is no space for copies, only a wholly dead one.
     pub fn sparsest(&self, all_dead: bool) -> Option<u32> {
-        let sealed_bytes = self.sealed_count << self.segment_shift;
-        let dead_bytes = sealed_bytes - self.sealed_live_bytes;
+        let dead_bytes = self.sealed_bytes - self.sealed_live_bytes;
         // With less than two segments of dead bytes, compaction would copy without end and free no segment.
-        let much_is_dead = !all_dead && dead_bytes > (sealed_bytes / DEAD_PART).max(2 << self.segment_shift);
+        let much_is_dead = !all_dead && dead_bytes > (self.sealed_bytes / DEAD_PART).max(2 << self.segment_shift);
         let threshold = if much_is_dead { Threshold::SevenEighths } else { Threshold::Half };
         self.candidates.first(threshold).filter(|&id| !all_dead || self.extents[id as usize].live_items == 0)
     }
@@ -544,11 +571,10 @@ impl Log {
 
     /// A sealed segment that is worth compacting while memory is not short. `is_quiet`: nothing has been written for a while.
     pub fn dispensable(&self, is_quiet: bool) -> Option<u32> {
-        let sealed_bytes = self.sealed_count << self.segment_shift;
-        let dead_bytes = sealed_bytes - self.sealed_live_bytes;
+        let dead_bytes = self.sealed_bytes - self.sealed_live_bytes;
         self.candidates.first(if is_quiet && dead_bytes > 2 << self.segment_shift {
             Threshold::SevenEighths
-        } else if is_quiet || 3 * dead_bytes > sealed_bytes {
+        } else if is_quiet || 3 * dead_bytes > self.sealed_bytes {
             Threshold::Half
         } else {
             Threshold::Eighth
@@ -568,7 +594,7 @@ impl Log {
             if !is_alike || extent.state == State::Draining {
                 continue;
             }
-            extent.add_record(bytes, self.segment_mask + 1, expiry_max_s, version);
+            extent.add_record(bytes, expiry_max_s, version);
             self.live_bytes += bytes;
             if extent.state == State::Sealed {
                 self.sealed_live_bytes += bytes;
@@ -717,7 +743,7 @@ impl Log {
                 self.overwrite_pages(location, value_offset + EXTENT_ID_BYTES + PAGES_HEAD_BYTES, at, bytes);
                 true
             }
-            Content::Segment(_) | Content::Large(..) => false,
+            Content::Segment(_) | Content::Oversized(_) | Content::Large(..) => false,
         }
     }
 
@@ -758,7 +784,7 @@ impl Log {
     /// Checks lists and sums. Compares live counts with `live(location)`, which says whether the index points to a record.
     pub fn verify(&self, mut live: impl FnMut(Location) -> bool) {
         let mut queued = self.queues.verify(&self.extents);
-        let (mut segments, mut values_bytes, mut live_bytes) = (0, 0, 0);
+        let (mut segments_bytes, mut values_bytes, mut live_bytes) = (0, 0, 0);
         let mut numbers = self.free_pages.clone();
         let mut sealed = (0, 0);
         for (id, extent) in &self.extents {
@@ -771,12 +797,12 @@ impl Log {
                 }
                 continue;
             }
-            segments += 1;
+            segments_bytes += extent.footprint_bytes(self.segment_bytes());
             let alive = extent.live_eighths(self.segment_shift);
             let listed = (extent.state == State::Sealed && alive < EIGHTHS_MAX).then_some(alive);
             assert_eq!(self.candidates.eighths(id as u32), listed);
             if extent.state == State::Sealed {
-                sealed = (sealed.0 + 1, sealed.1 + extent.live_bytes as usize);
+                sealed = (sealed.0 + extent.footprint_bytes(self.segment_bytes()), sealed.1 + extent.live_bytes as usize);
             }
             let (mut offset, mut items, mut bytes, mut heads_bytes) = (0, 0, 0, 0);
             while let Some((location, next)) = self.next_record(id as u32, offset) {
@@ -796,8 +822,9 @@ impl Log {
         }
         self.verify_holes(&mut live);
         assert_eq!(queued, self.extents.len());
-        assert_eq!(sealed, (self.sealed_count, self.sealed_live_bytes));
-        assert_eq!((segments, values_bytes, live_bytes), (self.segments_count, self.values_bytes, self.live_bytes));
+        assert_eq!(sealed, (self.sealed_bytes, self.sealed_live_bytes));
+        assert_eq!(segments_bytes, self.segments_count * self.segment_bytes() + self.oversized_bytes);
+        assert_eq!((values_bytes, live_bytes), (self.values_bytes, self.live_bytes));
         let pages = numbers.len();
         numbers.sort_unstable();
         numbers.dedup();
@@ -818,6 +845,7 @@ impl Drop for Log {
             }
         }
         self.arena.give_pages(&mut pages, 0);
+        self.arena.discharge(self.oversized_bytes);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writes the entries of unsaved writes to the disk log as notes, and recovers them.
 //!
 //! ```text
-//!   | kind u8 | version u64 | key bytes u16 | key | ..          numbers are little-endian; the bit 0x80 of the kind marks a write-through
+//!   | kind u8 | version u64 | length of the key | key | ..      numbers are little-endian; the bit 0x80 of the kind marks a write-through
 //!
 //!   1 VALUE    client flags u32 | expiry u32 | value bytes u32 | offset u32 | a piece of the value
 //!   2 DELETE
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::{Mode, Update};
 use crate::engine::Engine;
-use crate::key::Key;
+use crate::key::{Key, length};
 use crate::limits;
 use crate::time::Expiry;
 use crate::version::Version;
@@ -140,15 +140,16 @@ fn write(change: &Update, mode: Mode, put: &mut dyn FnMut(&[u8])) {
 }
 
 fn head(kind: u8, change: &Update) -> Vec<u8> {
-    [&[kind][..], &change.version.bits().to_le_bytes(), &(change.key.len() as u16).to_le_bytes(), &change.key].concat()
+    let mut head = [&[kind][..], &change.version.bits().to_le_bytes()].concat();
+    length::write_key(&change.key, |bytes| head.extend_from_slice(bytes));
+    head
 }
 
 fn read_head(mut note: &[u8]) -> Option<(Head<'_>, &[u8])> {
     let ([kind], version) = (take(&mut note)?, Version::from_bits(u64::from_le_bytes(take(&mut note)?)));
-    let key_bytes = usize::from(u16::from_le_bytes(take(&mut note)?));
-    let (key, rest) = note.split_at_checked(key_bytes)?;
-    let is_sound = Engine::is_possible(version) && key_bytes <= limits::ITEM_KEY_BYTES_MAX;
-    is_sound.then_some((Head { kind, version, key }, rest))
+    let key = length::read_key(&mut note)?;
+    let is_sound = Engine::is_possible(version) && key.len() <= limits::ITEM_KEY_BYTES_MAX;
+    is_sound.then_some((Head { kind, version, key }, note))
 }
 
 fn take<const COUNT: usize>(bytes: &mut &[u8]) -> Option<[u8; COUNT]> {
@@ -161,7 +162,7 @@ const VALUE: u8 = 1;
 const DELETE: u8 = 2;
 const END: u8 = 3;
 const THROUGH: u8 = 0x80;
-/// Bytes of a value in one note: with the longest key it fits the shortest frame.
+/// Bytes of a value in one note: with a short key it fits the shortest frame.
 const PIECE_BYTES: usize = 2 << 10;
 
 #[cfg(test)]

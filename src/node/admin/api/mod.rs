@@ -155,7 +155,7 @@ pub fn key_of(query: Option<&str>) -> Result<Vec<u8>, &'static str> {
         parameter(query, "key").ok_or("key=KEY is needed")?.map_err(|()| "a percent sign needs two hexadecimal digits")?;
     match key::database_of(&key).1.len() {
         ..=limits::RESP_KEY_BYTES_MAX => Ok(key),
-        _ => Err("a key has 65000 bytes at most, beside its database's prefix"),
+        _ => Err("a key has 65536 bytes at most, beside its database's prefix"),
     }
 }
 
@@ -164,7 +164,7 @@ fn stored_key_of(app: &App, query: Option<&str>) -> Result<Vec<u8>, &'static str
     let name = key_of(query)?;
     let Some(place) = place_of(app, query)? else { return Ok(name) };
     let mut buffer = key::KeyScratch::new();
-    key::Key::stored_name(&name, place, &mut buffer).map(|key| key.bytes.into()).ok_or("a key has 65000 bytes at most")
+    key::Key::stored_name(&name, place, &mut buffer).map(|key| key.bytes.into()).ok_or("a key has 65536 bytes at most")
 }
 
 /// Returns the id of the database that the parameter `database` names, if the query has one.
@@ -231,10 +231,10 @@ mod tests {
         }
         assert_eq!((key_of(None), key("keys=a")), (Err("key=KEY is needed"), Err("key=KEY is needed")));
         assert_eq!(
-            key(&format!("key={}", "x".repeat(65_001))),
-            Err("a key has 65000 bytes at most, beside its database's prefix")
+            key(&format!("key={}", "x".repeat(65_537))),
+            Err("a key has 65536 bytes at most, beside its database's prefix")
         );
-        assert!(key(&format!("key={}", "x".repeat(65_000))).is_ok() && key("key=").is_ok());
+        assert!(key(&format!("key={}", "x".repeat(65_536))).is_ok() && key("key=").is_ok());
     }
 
     #[test]

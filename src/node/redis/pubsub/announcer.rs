@@ -161,8 +161,8 @@ pub(super) const UNKNOWN_SESSION: &str = "unknown session";
 pub(super) const RENEWAL: Duration = Duration::from_secs(1);
 /// Size at which a batch takes no further name. Published messages wait for one batch at most.
 const BATCH_BYTES: usize = 256 << 10;
-/// The subscribers of a longer name are counted only on their own node.
-const NAME_BYTES_MAX: usize = 64 << 10;
+/// The subscribers of a longer name are counted only on their own node. The keyspace channel of the longest key is shorter.
+const NAME_BYTES_MAX: usize = 68 << 10;
 
 #[cfg(test)]
 mod tests {

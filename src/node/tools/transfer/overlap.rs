@@ -39,7 +39,7 @@ impl Overlap {
     }
 
     fn add(&mut self, database: u64, name: &[u8], is_of_command: bool) -> Result<(), Stop> {
-        let (database, length) = (self.map.target_of(database).to_be_bytes(), (name.len() as u16).to_be_bytes());
+        let (database, length) = (self.map.target_of(database).to_be_bytes(), (name.len() as u32).to_be_bytes());
         let source = (self.sources.len() as u32 - 1).to_be_bytes();
         self.records.push(&[&database, &length, name, &source, &[is_of_command.into()]]).map_err(Stop::Refused)
     }
@@ -56,7 +56,7 @@ impl Overlap {
             } else if source != first_source && (is_of_command == 1 || (is_first_stored && !has_warned)) {
                 let database = key.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
                 let (key, [earlier, later]) =
-                    (key_name(database, &key[10..]), [first_source, source].map(|at| &self.sources[at]));
+                    (key_name(database, &key[12..]), [first_source, source].map(|at| &self.sources[at]));
                 if is_of_command == 1 {
                     return Err(format!(
                         "the commands of {later} would change {key}, which {earlier} has too; name the folder of a manifest in place of its files, or take a snapshot of each server"

@@ -126,7 +126,7 @@ fn merge(mut runs: Vec<Run>) -> io::Result<Run> {
 }
 
 fn write_record(parts: &[&[u8]], output: &mut impl Write) -> io::Result<()> {
-    let size = u16::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).map_err(io::Error::other)?;
+    let size = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).map_err(io::Error::other)?;
     output.write_all(&size.to_le_bytes())?;
     parts.iter().try_for_each(|part| output.write_all(part))
 }
@@ -135,9 +135,9 @@ fn read_record(input: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
     if input.fill_buf()?.is_empty() {
         return Ok(None);
     }
-    let mut size = [0; 2];
+    let mut size = [0; 4];
     input.read_exact(&mut size)?;
-    let mut record = vec![0; u16::from_le_bytes(size).into()];
+    let mut record = vec![0; u32::from_le_bytes(size) as usize];
     input.read_exact(&mut record).map(|()| Some(record))
 }
 

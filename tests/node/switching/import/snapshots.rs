@@ -129,7 +129,7 @@ fn data_that_cannot_be_carried_is_named_and_needs_skip() {
         &mut client,
         "SET a 1; ARSET array 5 hello 7 1.5 abcdefghijklmnop; ARINSERT array x; VADD vectors VALUES 2 1 2 e; SET z 1",
     );
-    write(&mut client, &format!("SET {} 1", "k".repeat(65_001)));
+    write(&mut client, &format!("SET {} 1", "k".repeat(65_537)));
     assert_eq!(
         client.call(&["FUNCTION", "LOAD", "#!lua name=mine\nredis.register_function('f', function() return 1 end)"]),
         "mine"
@@ -141,7 +141,7 @@ fn data_that_cannot_be_carried_is_named_and_needs_skip() {
     assert_eq!(nodes.connect().ask("DBSIZE"), "0");
     let import = nodes.import(&path, "--skip");
     import.succeeds_with("5 keys read: 2 stored, 0 expired, 3 skipped");
-    for part in ["no arrays (first: key \"array\"", "module type vectorset", "no functions", "65000 bytes"] {
+    for part in ["no arrays (first: key \"array\"", "module type vectorset", "no functions", "65536 bytes"] {
         assert!(check.report.contains(part) && import.report.contains(part), "{part}: {check:#?} {import:#?}");
     }
 }
