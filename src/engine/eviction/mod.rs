@@ -215,8 +215,11 @@ impl Engine {
 
     /// The next extent to examine.
     fn next_victim(&self, supply: Supply) -> Option<u32> {
-        if let Some(queue) = self.laps.catching_up.or((supply == Supply::Kept).then_some(Queue::Kept)) {
-            return self.log.oldest(queue);
+        if let Some(queue) = self.laps.catching_up {
+            return self.log.oldest(queue).filter(|&id| !self.is_newest_of_queue(id));
+        }
+        if supply == Supply::Kept {
+            return self.log.oldest(Queue::Kept);
         }
         let cold = self.cold_victim();
         if cold.is_some() && self.are_cold_queues_over() {

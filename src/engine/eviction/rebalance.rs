@@ -50,9 +50,7 @@ impl Engine {
         if self.options.cores == 1 || !matches!(self.log.extent(id).queue, Queue::Small | Queue::Main) {
             return;
         }
-        let (extent, held_bytes) = (self.log.extent(id), self.held_bytes());
-        let value_bytes = extent.value_record().map(|location| self.log.extent_bytes(self.log.record(location)));
-        let (bytes, queue) = (value_bytes.unwrap_or(self.log.segment_bytes()), extent.queue);
+        let (bytes, queue, held_bytes) = (self.log.footprint_bytes(id), self.log.extent(id).queue, self.held_bytes());
         let queue_bytes = self.log.queue_bytes(queue);
         let distance = |lap_bytes: usize| (LAP as f64 * bytes as f64 / lap_bytes.max(bytes).max(1) as f64) as u64;
         // A small shard laps quickly, though it needs little.
@@ -84,6 +82,16 @@ impl Engine {
         lagging
     }
 
+    /// Whether an extent is a long value that was just written, and makes up most of its queue. Such a queue is short whatever its
+    /// bytes, and its lag stems from before that write.
+    pub(super) fn is_newest_of_queue(&self, id: u32) -> bool {
+        let extent = self.log.extent(id);
+        2 * self.log.footprint_bytes(id) > self.log.queue_bytes(extent.queue)
+            && extent.value_record().is_some_and(|location| {
+                self.now.unix_ms.saturating_sub(self.log.record(location).version().given_at().unix_ms) < KEPT_VALUE_MS
+            })
+    }
+
     /// Whether to wake the next sleeping core. Called once a turn.
     #[inline]
     pub(crate) fn take_wakeup(&mut self) -> bool {
@@ -101,3 +109,5 @@ const STEP: u64 = LAP / 16;
 const LAG_MAX: i64 = (LAP / 2) as i64;
 /// A queue is not shortened below this many segments: they hold the newest items.
 const KEPT_SEGMENTS: usize = 4;
+/// The time for which a long value counts among those newest items, in milliseconds.
+const KEPT_VALUE_MS: u64 = 2000;

@@ -148,6 +148,26 @@ fn the_only_item_of_a_core_outwaits_the_buffers_of_its_write() {
     }
 }
 
+/// Symptom: the same, although its core held older items. Cause: that core lagged in its small queue, which was too short to catch up
+/// in until the value came. Cure: one new value does not make a queue long.
+#[test]
+fn a_core_that_lags_keeps_the_long_value_that_it_has_just_stored() {
+    let (mut node, mut charge) = (Node::new(2, Victims::All, 9000), Charge::new(Purpose::Connections));
+    (0..2 * node.capacity()).for_each(|number| node.set(2 * number + 1, HOUR));
+    node.value.resize(1_000_000, 0);
+    node.set(0, HOUR);
+    node.value.resize(5, 0);
+    node.set(2, HOUR);
+    // The node is full, but owes nothing.
+    charge.resize(&node.arena, MEMORY_BYTES - node.arena.used_bytes());
+    let is_left = [100, 2000].map(|pause_ms| {
+        node.now = node.now.plus_ms(pause_ms);
+        (0..100).for_each(|_| _ = node.engines[0].tick(node.now, 64));
+        node.run(0, Verb::Inspect)
+    });
+    assert_eq!(is_left, [true, false]);
+}
+
 /// The percentage of misses among items that are read once, a quarter of the memory late, soon after a load with lasting favourites.
 fn late_misses_percent(mut get: impl FnMut(&mut Node, &Exposed, usize) -> bool) -> usize {
     let (mut node, mut random) = (Node::new(1, Victims::All, 300), Random(3));
