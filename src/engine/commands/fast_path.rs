@@ -52,7 +52,7 @@ impl Engine {
         };
         let (location, now) = (slot.location(), now.seconds());
         let floor = self.floor_of(key);
-        let bytes = self.log.room_mut(location, self.log.rest(location).len());
+        let bytes = self.log.rest_mut(location).ok_or(NotPlain)?;
         let record = PlainRecord::of(bytes, key.bytes, now, floor).ok_or(NotPlain)?;
         let (item, value) = (record.item(now), record.value_range());
         item::note_use(bytes, now);
@@ -118,7 +118,8 @@ impl Engine {
         expiry: Expiry,
         now: Timestamp,
     ) -> Result<Option<OldItem>, NotPlain> {
-        let record = PlainRecord::of(self.log.rest(location), key.bytes, now.seconds(), self.floor_of(key)).ok_or(NotPlain)?;
+        let bytes = self.log.rest(location).ok_or(NotPlain)?;
+        let record = PlainRecord::of(bytes, key.bytes, now.seconds(), self.floor_of(key)).ok_or(NotPlain)?;
         let old = OldItem { version: record.version(), expiry: record.expiry(), record_end: record.value_range().end };
         let extent = self.log.extent(self.log.extent_of(location));
         Ok((record.has_shape_of(set) && segment::expiry_max_of(expiry) <= extent.expiry_max_s).then_some(old))

@@ -98,7 +98,7 @@ impl Engine {
 
     /// Whether the memory for a store is available now. Leases the missing pages if the arena has them.
     pub(in crate::engine) fn has_room(&mut self, need: &Need) -> bool {
-        self.log.has_room(need.queue, need.group, need.record_bytes, self.spare_beside(need))
+        (self.log.fits_open(need.queue, need.group, need.record_bytes) || self.log.free_count() > self.spare_beside(need))
             && (self.log.free_pages_count() >= need.pages || (self.may_lease() && self.log.lease_pages(need.pages)))
             && (!self.keeps || self.has_room_beside_kept(need))
     }

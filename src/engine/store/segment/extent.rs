@@ -144,12 +144,12 @@ impl Extent {
         self.version_max = self.version_max.max(version);
     }
 
-    /// The eighths of this segment that are live, rounded down.
+    /// The eighths of this segment that are live. A live oversized record has nothing to compact.
     #[inline]
     pub(super) fn live_eighths(&self, segment_shift: u32) -> usize {
         match self.content {
             Content::Oversized(_) => self.live_items as usize * 8,
-            _ => (self.live_bytes as usize * 8) >> segment_shift,
+            _ => eighths(self.live_bytes, segment_shift),
         }
     }
 
@@ -178,6 +178,12 @@ impl Extent {
             Content::Body(_, location) | Content::Pages(_, location) | Content::Large(_, _, location) => Some(location),
         }
     }
+}
+
+/// Eighths of a segment that `live_bytes` fill, rounded down.
+#[inline]
+pub(super) fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
+    (live_bytes as usize * 8) >> segment_shift
 }
 
 /// An expiry as `Extent::expiry_max_s` counts it.

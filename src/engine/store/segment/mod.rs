@@ -48,7 +48,7 @@ mod queues;
 mod structures;
 
 use self::lazy_free::Leaving;
-use extent::{Content, QueueTime};
+use extent::{Content, QueueTime, eighths};
 pub(in crate::engine) use extent::{Extent, Queue, State, expiry_max_of};
 use holes::{BIRTHS, Hole, Holes};
 use oversized::Oversized;
@@ -228,7 +228,7 @@ impl Log {
     }
 
     /// A pointer to `bytes` bytes at a location. Asserts that they all lie in its segment.
-    #[inline]
+    #[inline(always)]
     fn pointer(&self, location: Location, bytes: usize) -> *mut u8 {
         let offset = location.0 as usize * UNIT_BYTES;
         if self.is_oversized_at(location) {
@@ -308,13 +308,23 @@ impl Log {
         }
     }
 
-    /// The bytes from a record to the end of its segment, for a caller that finds the record's length itself.
+    /// The bytes from a record to the end of its segment, for a caller that finds the record's length itself. `None` for an
+    /// oversized record.
     #[inline(always)]
-    pub fn rest(&self, location: Location) -> &[u8] {
-        if self.is_oversized_at(location) {
-            return self.oversized_record(location);
-        }
-        self.front(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
+    pub fn rest(&self, location: Location) -> Option<&[u8]> {
+        self.rest_bytes(location).map(|bytes| self.front(location, bytes))
+    }
+
+    /// The same bytes, for `item::note_use`.
+    #[inline(always)]
+    pub fn rest_mut(&mut self, location: Location) -> Option<&mut [u8]> {
+        self.rest_bytes(location).map(|bytes| self.room_mut(location, bytes))
+    }
+
+    #[inline(always)]
+    fn rest_bytes(&self, location: Location) -> Option<usize> {
+        (!self.is_oversized_at(location))
+            .then(|| self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
     }
 
     /// The space that `append` gave, for a record of exactly `bytes`. Once indexed, only `item::note_use` may change it.
@@ -541,7 +551,7 @@ impl Log {
             self.holes.put(bytes as usize, Hole { location, birth: extent.birth });
         }
         extent.heads_bytes -= if extended { bytes } else { 0 };
-        let before = extent.live_eighths(self.segment_shift);
+        let before = eighths(extent.live_bytes, self.segment_shift);
         extent.live_bytes -= bytes;
         extent.live_items -= 1;
         self.live_bytes -= bytes as usize;
@@ -549,7 +559,7 @@ impl Log {
             return;
         }
         self.sealed_live_bytes -= bytes as usize;
-        let after = extent.live_eighths(self.segment_shift);
+        let after = eighths(extent.live_bytes, self.segment_shift);
         if after < before || extent.live_items == 0 {
             self.candidates.put(id, after);
         }

@@ -56,7 +56,7 @@ impl Log {
         Location((self.end_bytes / UNIT_BYTES) as u64 + u64::from(id))
     }
 
-    #[cold]
+    #[inline]
     pub(super) fn oversized_id(&self, location: Location) -> u32 {
         (location.0 - self.oversized_location(0).0) as u32
     }
