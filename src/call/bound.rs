@@ -10,6 +10,7 @@
 //!
 //! Lives here: which answer may grow, and the errors. Not here: writing (`answer`), answers that wait for a reader (`arena::deferred`).
 
+use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -79,9 +80,10 @@ pub(crate) enum Access {
 }
 
 impl Room {
-    /// Takes room for more bytes, if there is any. As for one answer, reads share `bytes_max` with all threads, and writes do not.
-    pub fn take(&mut self, access: Access, bytes: usize, bytes_max: usize) -> bool {
-        let wanted = *self.bytes(access) + bytes;
+    /// Takes room for the next bytes of a reply. If there is none, it frees that of the reply's earlier bytes in the same step, or a
+    /// reply on another core would be refused too. As for one answer, reads share `bytes_max` with all threads, and writes do not.
+    pub fn take(&mut self, access: Access, bytes: Range<usize>, bytes_max: usize) -> bool {
+        let wanted = *self.bytes(access) + bytes.len();
         let fits = match access {
             Access::Read if wanted <= STEP_BYTES.max(self.claimed_bytes) => true,
             Access::Read => claim_up_to(wanted.next_multiple_of(STEP_BYTES), &mut self.claimed_bytes, bytes_max),
@@ -89,12 +91,14 @@ impl Room {
         };
         if fits {
             *self.bytes(access) = wanted;
+        } else {
+            self.give_back(access, bytes.start);
         }
         fits
     }
 
     /// Frees the room of a reply that was dropped.
-    pub fn give_back(&mut self, access: Access, bytes: usize) {
+    fn give_back(&mut self, access: Access, bytes: usize) {
         *self.bytes(access) = self.bytes(access).saturating_sub(bytes);
         let spare_bytes = self.claimed_bytes.saturating_sub(self.read_bytes.next_multiple_of(STEP_BYTES));
         self.claimed_bytes -= spare_bytes;

@@ -52,6 +52,7 @@ struct Order {
 
 impl<'a, N: Nodes> Attempt<'a, N> {
     pub(super) fn new(nodes: &'a mut N, job: Job<'a>) -> Self {
+        nodes.discard_replies();
         Self { token: nodes.begin_attempt(), nodes, job, held: BTreeMap::new() }
     }
 
@@ -109,6 +110,8 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         if replies.len() == looks.len() && self.nodes.elapsed_ms() - began_ms <= u64::from(life_ms / 2) {
             return Ok(Some(replies));
         }
+        drop(replies);
+        self.nodes.discard_replies();
         self.release(|_| true).await;
         Ok(None)
     }

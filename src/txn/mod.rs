@@ -68,6 +68,8 @@ pub trait Nodes {
     /// Announces that the next request executes the whole job. If it succeeds, no lock is left and its answers are the client's, so
     /// the caller may pass a long reply on in pieces, and drop the job.
     fn announce_whole(&mut self) {}
+    /// Reports that the job has dropped all replies so far, so their memory is free for new ones.
+    fn discard_replies(&mut self) {}
 }
 
 /// A client's command or transaction.

@@ -5,10 +5,13 @@
 //!
 //! Lives here: what clients and the resident memory show. Not here: copies of long collections (`collections`).
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use support::ring::{Client, Ring};
 use support::uring;
+use support::wait::until;
 
 use crate::redis::collections::{answer, ask, request};
 
@@ -78,10 +81,15 @@ fn slow_readers_take_no_memory_hold_up_nobody_and_get_the_hash_as_it_was() {
 
 /// Sends a transaction, and reads up to its first answer.
 fn begin_transaction(client: &mut Client, commands: &[&[&str]]) {
+    assert_eq!(send_transaction(client, commands), format!("*{}", commands.len()));
+}
+
+/// Returns the first line of the reply to EXEC.
+fn send_transaction(client: &mut Client, commands: &[&[&str]]) -> String {
     assert_eq!(ask(client, &["MULTI"]), ["OK"]);
     commands.iter().for_each(|words| assert_eq!(ask(client, words), ["QUEUED"]));
     client.send(&request(&["EXEC"]));
-    assert_eq!(client.read_line(), format!("*{}", commands.len()));
+    client.read_line()
 }
 
 fn expect_hash(client: &mut Client) {
@@ -202,6 +210,43 @@ fn the_keys_of_a_transaction_share_its_room_until_it_ends() {
         let outcome = [is_whole(), is_whole(), is_whole()];
         assert!([[true, true, false], [false, false, true]].contains(&outcome), "{outcome:?}");
     }
+}
+
+/// Symptom: reads that fit got `OOM`. Cause: a lock was busy, so the job dropped its replies and asked again, but their room stayed taken.
+/// Cure: `Nodes::discard_replies`.
+#[test]
+#[ignore = "slow"]
+fn a_transaction_that_meets_a_busy_lock_has_all_its_room() {
+    let ring = small_ring_with_hash();
+    let (apart, mut client, end) = (key_apart(&ring), ring.connect(0), AtomicBool::new(false));
+    let outcome = std::thread::scope(|scope| {
+        for number in 0..2 {
+            let (mut rival, apart, end) = (ring.connect(number), &apart, &end);
+            scope.spawn(move || {
+                while !end.load(Relaxed) {
+                    rival.send(&request(&["SINTERCARD", "2", apart, &format!("rival{number}")]));
+                    rival.read_line();
+                }
+            });
+        }
+        // The transaction thread drives a long request, and a core a short one.
+        let reader = scope.spawn(|| {
+            for value in ["v".to_string(), "v".repeat(100_000)].iter().cycle().take(4) {
+                // On a loaded machine the locks may expire first.
+                until(|| {
+                    let line = send_transaction(&mut client, &[READ_BIG, READ_BIG, &["SISMEMBER", &apart, value]]);
+                    assert!(line == "*3" || line.ends_with("nothing was done"), "{line}");
+                    line == "*3"
+                });
+                (0..2).for_each(|_| expect_hash(&mut client));
+                assert_eq!(client.read_line(), ":0");
+            }
+        });
+        let outcome = reader.join();
+        end.store(true, Relaxed);
+        outcome
+    });
+    assert!(outcome.is_ok());
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! Lives here: the waiting askers, and the collection of long replies. Not here: sending requests (`txn`, `node::redis::txn::ring`),
 //! the size of the room (`call::bound`).
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::Sender;
@@ -97,10 +98,10 @@ impl Askers {
             return self.collecting.push(Collection { asker, deferred, bytes: Vec::new() });
         }
         let bytes = carried.map_or_else(|| bytes.to_vec(), |buffer| buffer.flatten());
-        if bytes.len() <= UNCOUNTED_BYTES_MAX || asker.admit(bytes.len(), context) {
+        if bytes.len() <= UNCOUNTED_BYTES_MAX || asker.admit(0..bytes.len(), context) {
             _ = asker.sender.send(bytes);
         } else {
-            asker.refuse(&bytes, 0);
+            asker.refuse(&bytes);
         }
     }
 
@@ -127,7 +128,7 @@ impl LongReplies {
         request.has_claim().then(|| Terms { replies: self.clone(), access, answers_count_max, whole })
     }
 
-    /// Frees the room for the next attempt.
+    /// Frees the room of all replies so far.
     pub(crate) fn clear(&self) {
         *self.kept() = Kept::default();
     }
@@ -143,16 +144,15 @@ impl LongReplies {
 }
 
 impl Asker {
-    /// Whether the reply may grow by so many bytes. They count until the attempt ends.
-    fn admit(&self, bytes: usize, context: &Context) -> bool {
+    /// Whether the reply may grow by these bytes. They count until the job discards its replies.
+    fn admit(&self, bytes: Range<usize>, context: &Context) -> bool {
         let bytes_max = deferred::answer_bytes_max(context.arena.limit_bytes(), context.protocol.item_bytes_max as usize);
         self.terms.as_ref().is_none_or(|terms| terms.replies.kept().room.take(terms.access, bytes, bytes_max))
     }
 
     /// Replaces a reply that begins with `start`. Its version stays, for the holder needs that to release the key's lock.
-    fn refuse(self, start: &[u8], admitted_bytes: usize) {
-        let Some(Terms { replies, access, answers_count_max, .. }) = self.terms else { return };
-        replies.kept().room.give_back(access, admitted_bytes);
+    fn refuse(self, start: &[u8]) {
+        let Some(Terms { access, answers_count_max, .. }) = self.terms else { return };
         let Some(head) = ReplyHead::read(start) else { return };
         let errors = access.refusals(head.answers_count.min(answers_count_max));
         _ = self.sender.send([&start[..head.answers_at], errors.as_bytes()].concat());
@@ -172,8 +172,8 @@ impl Collection {
                 terms.replies.kept().whole = Some(rest_of(self.bytes.split_off(start), self.deferred, context));
                 return None;
             }
-            if !self.asker.admit(self.bytes.len() - before, context) {
-                self.asker.refuse(&self.bytes, before);
+            if !self.asker.admit(before..self.bytes.len(), context) {
+                self.asker.refuse(&self.bytes);
                 return None;
             }
             match progress {

@@ -172,8 +172,11 @@ impl Nodes for Holder<'_, '_> {
 
     fn begin_attempt(&mut self) -> u64 {
         self.transactions.events.truncate(self.events_count);
-        self.long_replies.iter().for_each(LongReplies::clear);
         self.transactions.random.number()
+    }
+
+    fn discard_replies(&mut self) {
+        self.long_replies.iter().for_each(LongReplies::clear);
     }
 
     fn elapsed_ms(&self) -> u64 {

@@ -153,10 +153,12 @@ impl Nodes for Holder {
     }
 
     fn begin_attempt(&mut self) -> u64 {
-        let mailbox = &mut *self.mailbox.borrow_mut();
-        mailbox.events.clear();
-        mailbox.long_replies.clear();
+        self.mailbox.borrow_mut().events.clear();
         self.random.number()
+    }
+
+    fn discard_replies(&mut self) {
+        self.mailbox.borrow().long_replies.clear();
     }
 
     fn announce_whole(&mut self) {
