@@ -357,7 +357,9 @@ mod tests {
             let general = format!("{:?}", read_execute(meta, Value::EMPTY).ok());
             read_plain_get(meta).is_none_or(|short| format!("{:?}", Some(short)) == general)
         };
-        for name in [&b""[..], b"key", b"{tag}key", b"\0\x01escaped", &[b'k'; 65_534], &[b'k'; 65_535]] {
+        for name in
+            [&b""[..], b"key", b"{tag}key", b"\0\x01escaped", &[b'k'; 65_534], &[b'k'; 65_535], &[b'k'; ITEM_KEY_BYTES_MAX + 1]]
+        {
             let mut meta = Vec::new();
             write_execute(&Command::plain_get(Key::new(name)), [1, 2, 3, 4, 5, 6, 7, 8], b"", &mut meta);
             assert_eq!(read_plain_get(&meta).is_some(), name.len() < 65_535);

@@ -278,6 +278,13 @@ mod tests {
             let expected = (length <= ITEM_KEY_BYTES_MAX).then_some(length);
             assert_eq!((copy.ok(), version.ok()), (expected, expected));
         }
+        // Among other copies, a key must leave room in the two bytes of its meta's length.
+        for length in [0, 255, 256, SHORT_KEY_BYTES_MAX, 65_007, ITEM_KEY_BYTES_MAX + 1] {
+            let mut copies = Copies::default();
+            copies.push(&replica(&vec![b'k'; length], b"value"), Along::default(), 0);
+            let copy = read_copy(&mut copies.bytes(), now).map(|copy| copy.unwrap().0.replica.key.bytes.len());
+            assert_eq!(copy.ok(), (length <= ITEM_KEY_BYTES_MAX).then_some(length));
+        }
     }
 
     #[test]
