@@ -107,8 +107,6 @@ pub(super) fn take_command(
     if context.shard.observer.wants_glance() || !may_overtake(client, &command.key, &framing.head) {
         return false;
     }
-    // The events of this client's earlier commands go first.
-    context.tell_changes();
     let (standpoint, number) = (standpoint(context), context.number_of(&command.verb, &framing.head));
     let Context { mesh, shard, commands, now, .. } = context;
     let mut answer = |reply: &Reply<'_>| {

@@ -216,6 +216,11 @@ pub(super) fn execute_at(
     {
         return outcome;
     }
+    // The events of this client's earlier commands go first. They need their place before `must_stage` looks: a write that overtakes
+    // a later submission also overtakes the events behind it.
+    if matches!(place, Place::Core(_)) {
+        context.tell_changes();
+    }
     match place {
         Place::Core(core)
             if context.mesh.shared.services.scripts.runs.is_busy(core.0)

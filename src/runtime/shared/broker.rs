@@ -4,7 +4,8 @@
 //!   PUBLISH, an event --> under one lock: for each subscriber, a delivery in the mailbox of its core --> that core's next turn
 //! ```
 //!
-//! The lock gives all subscribers one order. It is held only to copy pointers: a message's bytes are shared until a socket gets them.
+//! The lock gives all subscribers one order. It is held for one message, or for the events of one request. A message's bytes are
+//! shared until a socket gets them.
 //!
 //! Lives here: the table of subscribers, the mailboxes, and the messages of keyspace events. Not here: the thread that calls this
 //! (`pubsub_queue`), one connection's subscriptions (`connection::redis::pubsub`).
@@ -158,7 +159,27 @@ impl Broker {
 
     /// Publishes the change of a key (*Redis keyspace notifications*), and returns its messages.
     pub fn notify(&self, event: &Event, to_wake: &mut Vec<ShardId>) -> [Option<Publication>; 2] {
-        let State { listeners, classes, mailboxes } = &mut *lock(&self.state);
+        self.post_event(&mut lock(&self.state), event, to_wake)
+    }
+
+    /// Publishes the events and messages of one request, with no other message between them. Returns false, and does nothing, unless
+    /// `may_publish` holds under the lock.
+    pub fn publish_events(&self, events: &[Event], may_publish: impl FnOnce() -> bool, to_wake: &mut Vec<ShardId>) -> bool {
+        let state = &mut *lock(&self.state);
+        if !may_publish() {
+            return false;
+        }
+        for event in events {
+            match Publication::of_event(event) {
+                Some(publication) => _ = self.post(&state.listeners, &publication, &mut state.mailboxes, to_wake),
+                None => _ = self.post_event(state, event, to_wake),
+            }
+        }
+        true
+    }
+
+    fn post_event(&self, state: &mut State, event: &Event, to_wake: &mut Vec<ShardId>) -> [Option<Publication>; 2] {
+        let State { listeners, classes, mailboxes } = state;
         let [is_wanted, by_key, by_event] = [event.class, b'K', b'E'].map(|class| classes.contains(&class));
         let mut post = |kind: &str, subject: &[u8], message: &[u8]| {
             let channel = [format!("__{kind}@{}__:", event.database).as_bytes(), subject].concat().into();

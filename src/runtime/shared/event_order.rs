@@ -10,6 +10,7 @@
 //! Rule 1: a submission reserves a slot for each of its writes, and the slots are passed on in order, a whole submission at a time.
 //! Rule 2: a write on a core that has not reached a submission precedes it. So its events go before that submission.
 //! Rule 3: while there are slots, subscriptions and messages queue behind them.
+//! Rule 4: under the global lock no write with a slot has run, so nothing waits for the slots.
 //!
 //! A node whose writes cause no events has no slots, and takes no lock here.
 //!
@@ -105,6 +106,17 @@ impl<R> EventOrder<R> {
         let progress = cores.members().filter_map(|core| state.cores.get(core));
         let slot = progress.filter_map(|core| Some(core.open.front()?.start.max(core.executed))).min();
         state.put(slot, request);
+        self.pass_on(state, pass_on);
+    }
+
+    /// Passes on all requests that wait, and then this one. No write that has a slot may have been executed.
+    pub fn flush_with(&self, request: R, mut pass_on: impl FnMut(R)) {
+        let state = &mut *lock(&self.state);
+        for Held { request, bytes } in state.slots.iter_mut().flat_map(|slot| slot.requests.drain(..)) {
+            state.bytes -= bytes;
+            pass_on(request);
+        }
+        pass_on(request);
         self.pass_on(state, pass_on);
     }
 
@@ -206,6 +218,20 @@ mod tests {
         bench.fill(0, "c");
         assert_eq!(bench.passed, ["before", "a", "woken by a", "b", "c", "after, on its core", "message", "d"]);
         assert_eq!(bench.order.bytes(), 0);
+    }
+
+    /// Symptom: an event of a transaction with `DBSIZE` overtook that of an earlier write. Cause: the transaction went before a
+    /// submission that waited at its lock, and the write, on a core outside that submission, behind it. Cure: rule 4.
+    #[test]
+    fn the_events_of_the_global_lock_follow_those_of_all_executed_writes() {
+        let mut bench = Bench::default();
+        bench.reserve(&[0]);
+        bench.add(Some(1), "earlier", 1);
+        bench.order.flush_with("locked", |request| bench.passed.push(request));
+        bench.add(Some(1), "later", 1);
+        assert_eq!(bench.passed, ["earlier", "locked"]);
+        bench.fill(0, "submitted");
+        assert_eq!((&bench.passed[2..], bench.order.bytes()), (&["submitted", "later"][..], 0));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use crossbeam_channel::Sender;
 
 use super::Shared;
-use super::broker::{Broker, Publication};
+use super::broker::Broker;
 use super::core_set::CoreSet;
 use super::event_order::{EventOrder, Held};
 use super::monitors::Monitors;
@@ -136,6 +136,11 @@ impl Shared {
         }
     }
 
+    /// Passes on a request of the holder of the global lock: after all writes so far, and before all pending batches.
+    pub(crate) fn tell_channels_locked(&self, sender: &Sender<ControlRequest>, envelope: ControlRequest) {
+        self.services.channels.order.flush_with(envelope, |envelope| self.pass_on(sender, envelope));
+    }
+
     /// Passes on the events of a core's next write that has a slot in the `event_order`.
     pub(in crate::runtime) fn tell_write(&self, sender: &Sender<ControlRequest>, core: ShardId, events: Option<Vec<Event>>) {
         let control = events.map(|events| OwnedControl::Channels(ChannelRequest::Events { events }));
@@ -155,11 +160,9 @@ impl Shared {
             ChannelRequest::Ignore { kind, name } => broker.change(*kind, name.clone(), client, false),
             ChannelRequest::Events { events } if !(queue.is_full() || events.iter().any(monitor::is_line)) => {
                 let mut to_wake = Vec::new();
-                for event in events {
-                    match Publication::of_event(event) {
-                        Some(publication) => _ = broker.publish(&publication, &mut to_wake),
-                        None => _ = broker.notify(event, &mut to_wake),
-                    }
+                // The thread publishes its events one by one, and may have begun since the look above.
+                if !broker.publish_events(events, || self.broker_without_thread().is_some(), &mut to_wake) {
+                    return queue.send(sender, envelope);
                 }
                 to_wake.into_iter().for_each(|core| self.cores[usize::from(core.0)].ring_doorbell());
             }

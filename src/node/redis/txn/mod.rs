@@ -357,10 +357,12 @@ impl Transactions {
     /// Sends a request to the pub/sub thread on behalf of a core. This thread must not be visiting that core's engine.
     fn tell_channels(&self, core: ShardId, ahead_of: CoreSet, request: ChannelRequest) {
         let channels = self.channels.get_or_init(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
-        let ahead_of = if self.global_lock.get().is_some() { CoreSet::all(self.cores.inboxes.len()) } else { ahead_of };
         if let Some(channels) = channels {
             let request = ControlRequest::internal(core, Ticket::NOBODY, OwnedControl::Channels(request));
-            self.cores.shared.tell_channels(channels, ahead_of, request);
+            match self.global_lock.get() {
+                Some(_) => self.cores.shared.tell_channels_locked(channels, request),
+                None => self.cores.shared.tell_channels(channels, ahead_of, request),
+            }
         }
     }
 

@@ -3,6 +3,8 @@
 //! Lives here: pipelines and concurrent writers. Not here: single events (`messages`).
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use support::node::Node;
 use support::redis::Redis;
@@ -32,6 +34,36 @@ fn the_events_of_a_pipeline_keep_its_order() {
             assert_eq!([(); 12].map(|()| next_key(&mut subscriber)).join(" "), "a b c d e f d c b g end a", "{options}");
         }
     }
+}
+
+/// Symptom: another client's event came between those of a transaction. Cause: the broker's lock was taken for each event. Cure: it is
+/// taken once for a request.
+#[test]
+#[ignore = "slow"]
+fn the_events_of_a_long_transaction_stay_together() {
+    const WRITES_COUNT: usize = 300;
+    const ROUNDS_COUNT: usize = 60;
+    let server = start("--cores 4");
+    let (mut subscriber, has_ended) = (listen(&server), AtomicBool::new(false));
+    let transaction = format!("MULTI; {}EXEC", "INCR own; ".repeat(WRITES_COUNT));
+    let mut writer = connect(&server);
+    std::thread::scope(|scope| {
+        for number in 0..4 {
+            let (mut rival, has_ended) = (connect(&server), &has_ended);
+            scope.spawn(move || {
+                while !has_ended.load(Relaxed) {
+                    rival.ask(&format!("INCR rival{number}"));
+                }
+            });
+        }
+        let runs = [(); ROUNDS_COUNT].map(|()| {
+            writer.ask(&transaction);
+            let keys = std::iter::repeat_with(|| next_key(&mut subscriber)).skip_while(|key| key != "own");
+            keys.take(WRITES_COUNT).filter(|key| key == "own").count()
+        });
+        has_ended.store(true, Relaxed);
+        assert_eq!(runs, [WRITES_COUNT; ROUNDS_COUNT]);
+    });
 }
 
 /// The subscriber replays the events, and must find each reply of the writers in their order.
