@@ -162,20 +162,15 @@ impl Broker {
         self.post_event(&mut lock(&self.state), event, to_wake)
     }
 
-    /// Publishes the events and messages of one request, with no other message between them. Returns false, and does nothing, unless
-    /// `may_publish` holds under the lock.
-    pub fn publish_events(&self, events: &[Event], may_publish: impl FnOnce() -> bool, to_wake: &mut Vec<ShardId>) -> bool {
+    /// Publishes the events and messages of one request, with no other message between them.
+    pub fn publish_events(&self, events: &[Event], to_wake: &mut Vec<ShardId>) {
         let state = &mut *lock(&self.state);
-        if !may_publish() {
-            return false;
-        }
         for event in events {
             match Publication::of_event(event) {
                 Some(publication) => _ = self.post(&state.listeners, &publication, &mut state.mailboxes, to_wake),
                 None => _ = self.post_event(state, event, to_wake),
             }
         }
-        true
     }
 
     fn post_event(&self, state: &mut State, event: &Event, to_wake: &mut Vec<ShardId>) -> [Option<Publication>; 2] {

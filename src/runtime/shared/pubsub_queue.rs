@@ -160,10 +160,7 @@ impl Shared {
             ChannelRequest::Ignore { kind, name } => broker.change(*kind, name.clone(), client, false),
             ChannelRequest::Events { events } if !(queue.is_full() || events.iter().any(monitor::is_line)) => {
                 let mut to_wake = Vec::new();
-                // The thread publishes its events one by one, and may have begun since the look above.
-                if !broker.publish_events(events, || self.broker_without_thread().is_some(), &mut to_wake) {
-                    return queue.send(sender, envelope);
-                }
+                broker.publish_events(events, &mut to_wake);
                 to_wake.into_iter().for_each(|core| self.cores[usize::from(core.0)].ring_doorbell());
             }
             _ => queue.send(sender, envelope),

@@ -46,7 +46,7 @@ impl SharedRing {
         Self { has_nodes: has_nodes.into(), ..Self::default() }
     }
 
-    pub(super) fn is_standalone(&self) -> bool {
+    pub fn is_standalone(&self) -> bool {
         !self.has_nodes.load(Acquire)
     }
 

@@ -106,7 +106,7 @@ impl Channels {
             ChannelRequest::Heard { is_sharded, channel, message } => {
                 _ = self.publish(&Publication { is_sharded, channel, message })
             }
-            ChannelRequest::Events { events } => events.iter().for_each(|event| self.tell_event(core, event)),
+            ChannelRequest::Events { events } => self.tell_events(core, events),
             ChannelRequest::Notify { classes } => {
                 broker.set_classes(classes);
                 self.forwarder.iter().for_each(Forwarder::wake_all);
@@ -165,13 +165,22 @@ impl Channels {
         }
     }
 
-    /// Publishes a command's event: a line of `MONITOR`, a message published within a transaction, or a change of a key (*Redis
+    /// Publishes a request's events: lines of `MONITOR`, messages published within a transaction, and changes of keys (*Redis
     /// keyspace notifications*).
-    fn tell_event(&mut self, core: ShardId, event: &Event) {
-        if monitor::is_line(event) {
+    fn tell_events(&mut self, core: ShardId, mut events: Vec<Event>) {
+        for line in events.extract_if(.., |event| monitor::is_line(event)) {
             // The timestamp is taken here, so that the lines of all cores have ascending times.
-            return monitor::put(event, std::time::UNIX_EPOCH.elapsed().unwrap_or_default(), &mut self.lines);
+            monitor::put(&line, std::time::UNIX_EPOCH.elapsed().unwrap_or_default(), &mut self.lines);
         }
+        let services = &self.cores.shared.services;
+        if services.ring.is_standalone() {
+            // The cores publish beside this thread, and must not come between the events of one request.
+            return services.channels.broker.publish_events(&events, &mut self.to_wake);
+        }
+        events.iter().for_each(|event| self.tell_in_ring(core, event));
+    }
+
+    fn tell_in_ring(&mut self, core: ShardId, event: &Event) {
         if let Some(publication) = Publication::of_event(event) {
             return self.handle(core, Ticket::NOBODY, publication.into_request(false));
         }
