@@ -55,12 +55,17 @@ impl Control {
 
     /// Answers requests until every core has ended.
     pub fn run(&mut self, requests: &Receiver<ControlRequest>, actions: &Receiver<Action>) {
+        let heap_alarms = self.node.memory.arena.heap_alarms();
         loop {
             let flush_timer = self.node.flush_if_due().map_or_else(never, after);
             let heap_timer = self.heap.as_ref().map_or_else(never, |heap| at(heap.look_at));
             let request = select! {
                 recv(heap_timer) -> _ => {
                     self.heap.iter_mut().for_each(Heap::look);
+                    continue;
+                }
+                recv(heap_alarms) -> _ => {
+                    self.heap.iter_mut().for_each(Heap::hurry);
                     continue;
                 }
                 recv(flush_timer) -> _ => continue,

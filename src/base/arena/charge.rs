@@ -91,8 +91,7 @@ impl Charge {
 
     fn change_to(&mut self, bytes: usize) {
         let (Some(arena), before) = (&self.arena, std::mem::replace(&mut self.bytes, bytes)) else { return };
-        arena.charges[self.purpose as usize].fetch_add(bytes.wrapping_sub(before), Relaxed);
-        if bytes > before { arena.charge_used(bytes - before) } else { arena.discharge(before - bytes) }
+        arena.change_charge(self.purpose, before, bytes);
     }
 }
 
@@ -109,6 +108,11 @@ impl std::fmt::Debug for Charge {
 }
 
 impl Arena {
+    pub(super) fn change_charge(&self, purpose: Purpose, before: usize, after: usize) {
+        self.charges[purpose as usize].fetch_add(after.wrapping_sub(before), Relaxed);
+        if after > before { self.charge_used(after - before) } else { self.discharge(before - after) }
+    }
+
     /// The bytes that are charged for a purpose.
     pub(crate) fn charged_for(&self, purpose: Purpose) -> usize {
         self.charges[purpose as usize].load(Relaxed)

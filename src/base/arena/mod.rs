@@ -16,7 +16,7 @@
 //! the limit. A heap would keep what it was once given, and its holes.
 //!
 //! Lives here: leasing, charging, the limit. In reading order: `pool` (units of one size), `body` (large values), `lines` (tables that
-//! grow in place), `charge` (the heap), `reservation` (long requests), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
+//! grow in place), `charge` and `heap_gaps` (the heap), `reservation` (long requests), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
 use std::ptr::NonNull;
@@ -31,6 +31,7 @@ pub(crate) mod blocks;
 mod body;
 mod charge;
 pub mod deferred;
+mod heap_gaps;
 mod lines;
 mod pool;
 mod reservation;
@@ -41,6 +42,7 @@ pub(crate) use blocks::Blocks;
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
 use charge::Charges;
 pub(crate) use charge::{Charge, Purpose};
+use heap_gaps::HeapGaps;
 pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};
 use pool::Pool;
@@ -72,6 +74,7 @@ pub struct Arena {
     /// By core, the rank of its next victim under a volatile policy.
     victim_ranks: Box<[AtomicU64]>,
     charges: Charges,
+    heap_gaps: HeapGaps,
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
@@ -83,7 +86,7 @@ pub struct Arena {
 // SAFETY: the mappings are plain memory; a unit's bytes are reached only through the one value that owns it, or shared and
 // read-only through a `Body` in an `Arc`.
 unsafe impl Send for Arena {}
-// SAFETY: as above; all fields that change are atomics.
+// SAFETY: as above; all fields that change are atomics, or have a lock.
 unsafe impl Sync for Arena {}
 
 impl Arena {
@@ -125,6 +128,7 @@ impl Arena {
             queue_clock: Padded::default(),
             victim_ranks: (0..cores).map(|_| AtomicU64::new(u64::MAX)).collect(),
             charges: Charges::default(),
+            heap_gaps: HeapGaps::default(),
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
             credit_bytes: AtomicUsize::new(0),
@@ -319,6 +323,7 @@ impl Arena {
         let (resident, index) = pool.take()?;
         if !resident {
             self.trim();
+            self.watch_heap();
         }
         Some(index)
     }

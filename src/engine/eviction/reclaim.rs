@@ -4,7 +4,7 @@
 //!   | kept | other items, indexes | leaving | free |        missing(bytes) = used - leaving + bytes - limit
 //!
 //!   a write lacks memory:  1. free memory of this shard, exchanged for the kind that is needed (segment, pages, arena bytes)
-//!                          2. removed structures that are still being freed ("leaving")
+//!                          2. removed structures that are still being freed ("leaving"); gaps in the heap that were filled
 //!                          3. one victim, and again from 1.       if eviction is forbidden or would not help: dead memory only,
 //!                                                                 and under a volatile policy the items with an expiry
 //!                          4. Busy: other cores are asked         .. refused, unless another core may have dead memory
@@ -216,7 +216,7 @@ impl Engine {
             if may_keep && self.is_met(demand) {
                 return Ok(());
             }
-            if may_keep && (self.exchange(demand) || self.log.leaving.shed()) {
+            if may_keep && (self.exchange(demand) || self.log.leaving.shed() || self.arena.reuse_heap_gaps()) {
                 continue;
             }
             let may_expire = may_keep && self.hand.is_some() && !self.exceeds_node(demand);
@@ -240,6 +240,9 @@ impl Engine {
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
             } else if !(self.free_dead(now) || (may_expire && self.evict_expiring_for_write(now))) {
+                if may_keep && self.arena.waive_heap_gaps() {
+                    continue;
+                }
                 let may_spill = self.has_flash() && demand.value_bytes() < self.arena.limit_bytes();
                 return Err(if self.waits_for_others(may_expire || may_spill, now) { Refusal::Busy } else { FULL });
             }

@@ -8,13 +8,13 @@
 //! Hashes, lists and their relatives lie in the heap, and strings in the arena. When collections shrink, the arena gives their share to
 //! strings, while the heap keeps every page that has one live block, and by itself the free pages between them too.
 //!
-//! Lives here: measuring and charging. Not here: the limit (`arena`), who is evicted (`engine`).
+//! Lives here: measuring and trimming. Not here: the count between two looks (`arena::heap_gaps`), who is evicted (`engine`).
 //! Unsafe lives here: a foreign call without pointers.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::arena::{Arena, Charge, Purpose, system_page_bytes};
+use crate::arena::{Arena, Purpose, system_page_bytes};
 use crate::limits;
 use crate::node::options::Config;
 
@@ -27,11 +27,11 @@ pub(in crate::node) struct Heap {
     peak_bytes: usize,
     /// Least memory beside the arena since the last trim, in bytes.
     trimmed_bytes: usize,
-    /// The waste that is charged now.
-    charge: Charge,
     pub look_at: Instant,
     /// No trim before then: it locks the heap of each core for a moment.
     trim_at: Instant,
+    /// The same after an alarm, when each moment makes more memory resident.
+    hurried_trim_at: Instant,
 }
 
 /// Declares that the process has no other use of memory than a node with these options.
@@ -54,39 +54,42 @@ impl Heap {
     /// `None` in the process of another program, whose memory says nothing about the node, and without `/proc`.
     pub fn new(arena: &Arc<Arena>) -> Option<Self> {
         // With `--lock_memory` stacks and buffers are resident from the start.
-        let (allowed_bytes, trimmed_bytes) = (*ALLOWED_BYTES.get()?, beside_bytes(arena, 0)?);
+        let (allowed_bytes, trimmed_bytes) = (*ALLOWED_BYTES.get()?, beside_bytes(arena)?);
         let (allowed_bytes, now) = (allowed_bytes.max(trimmed_bytes), Instant::now());
         let arena = arena.clone();
-        Some(Self {
-            arena,
-            allowed_bytes,
-            peak_bytes: 0,
-            trimmed_bytes,
-            charge: Charge::new(Purpose::HeapGaps),
-            look_at: now,
-            trim_at: now,
-        })
+        Some(Self { arena, allowed_bytes, peak_bytes: 0, trimmed_bytes, look_at: now, trim_at: now, hurried_trim_at: now })
     }
 
     /// Trims and charges. It costs a few loads unless collections have shrunk.
     pub fn look(&mut self) {
-        let live_bytes = self.arena.charged_bytes().saturating_sub(self.charge.bytes());
+        let live_bytes = self.arena.charged_bytes().saturating_sub(self.arena.charged_for(Purpose::HeapGaps));
         self.peak_bytes = self.peak_bytes.max(live_bytes);
         let freed_bytes = self.peak_bytes - live_bytes;
         // The copies of long requests are no waste.
         let allowed_bytes = self.allowed_bytes + self.arena.reserved_bytes();
         let waste_bytes = if freed_bytes < STEP_BYTES { 0 } else { self.trim().saturating_sub(allowed_bytes) };
         let wanted = waste_bytes.min(freed_bytes).min(self.arena.limit_bytes() / 2) / STEP_BYTES * STEP_BYTES;
-        self.charge.resize(&self.arena, wanted);
+        self.arena.note_heap_gaps(wanted, self.trim_bytes_min());
         self.look_at = Instant::now() + LOOK_PERIOD;
+    }
+
+    /// Brings the next look forward to the moment from which it may trim, after an alarm of the arena.
+    pub fn hurry(&mut self) {
+        self.trim_at = self.hurried_trim_at;
+        self.look_at = self.look_at.min(self.trim_at);
+    }
+
+    /// The growth of the waste that is worth a trim.
+    fn trim_bytes_min(&self) -> usize {
+        (self.arena.limit_bytes() / TRIM_PART).max(2 * STEP_BYTES)
     }
 
     /// Hands free pages back if that promises enough. Returns the memory beside the arena.
     fn trim(&mut self) -> usize {
-        let measure = || beside_bytes(&self.arena, self.charge.bytes()).unwrap_or(0);
+        let measure = || beside_bytes(&self.arena).unwrap_or(0);
         let (bytes, started) = (measure(), Instant::now());
         self.trimmed_bytes = self.trimmed_bytes.min(bytes);
-        if bytes < self.trimmed_bytes + (self.arena.limit_bytes() / TRIM_PART).max(2 * STEP_BYTES) || started < self.trim_at {
+        if bytes < self.trimmed_bytes + self.trim_bytes_min() || started < self.trim_at {
             return bytes;
         }
         // musl has no such call: its allocator gives free pages back by itself.
@@ -96,18 +99,19 @@ impl Heap {
             libc::malloc_trim(0)
         };
         self.trimmed_bytes = measure();
-        self.trim_at = started + (started.elapsed() * TRIM_PAUSE_FACTOR).min(TRIM_PAUSE_MAX);
+        let after = |factor: u32| started + (started.elapsed() * factor).min(TRIM_PAUSE_MAX);
+        (self.trim_at, self.hurried_trim_at) = (after(TRIM_PAUSE_FACTOR), after(HURRIED_PAUSE_FACTOR));
         self.trimmed_bytes
     }
 }
 
-/// Resident anonymous memory that the arena does not account for, in bytes. `waste_bytes` of its charges stand for no memory of their own.
-fn beside_bytes(arena: &Arena, waste_bytes: usize) -> Option<usize> {
+/// Resident anonymous memory that the arena does not account for, in bytes. The charge for gaps stands for no memory of its own.
+fn beside_bytes(arena: &Arena) -> Option<usize> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = statm.split(' ').skip(1).map_while(|figure| figure.parse::<usize>().ok());
     // proc_pid_statm(5): all resident pages, then those of files.
     let anonymous_bytes = pages.next()?.checked_sub(pages.next()?)? * system_page_bytes();
-    Some((anonymous_bytes + waste_bytes).saturating_sub(arena.resident_bytes()))
+    Some((anonymous_bytes + arena.charged_for(Purpose::HeapGaps)).saturating_sub(arena.resident_bytes()))
 }
 
 /// See [`Heap::allowed_bytes`]; set once the process is the node's.
@@ -120,4 +124,5 @@ const STEP_BYTES: usize = 1 << 20;
 const TRIM_PART: usize = 256;
 /// From one trim to the next there is so many times its duration, within a bound.
 const TRIM_PAUSE_FACTOR: u32 = 10;
+const HURRIED_PAUSE_FACTOR: u32 = 2;
 const TRIM_PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -15,6 +15,7 @@ use support::ports::free_port;
 use support::random::Random;
 
 mod bounds;
+mod heap;
 mod long_requests;
 mod room;
 
