@@ -55,3 +55,31 @@ fn an_mset_waits_for_room_like_any_command() {
         reply: "+OK".into(),
     });
 }
+
+/// Symptom: pipelines of large values emptied a cache, and then its links broke. Cause: each connection could have 256 values on
+/// their way to another core. Cure: `Replies::note_large_value`.
+#[test]
+#[ignore = "slow"]
+fn pipelines_of_large_values_evict_nothing_while_they_wait() {
+    const KEYS_COUNT: usize = 20;
+    let ring = Ring::start(2, &["--redundancy", "2", "--memory_size", "32", "--cores", "2"]);
+    ring.settle(&[0, 1]);
+    let value = "v".repeat(100_000);
+    let set = |key: usize| format!("set {key} 0 0 {}\r\n{value}\r\n", value.len());
+    let (sets, mut client) = ((0..KEYS_COUNT).map(set).collect::<String>(), ring.connect(0));
+    // Two fifths of the memory.
+    for key in 0..130 {
+        client.send(set(key).as_bytes());
+        assert_eq!(client.read_line(), "STORED");
+    }
+    std::thread::scope(|scope| {
+        for number in 0..16 {
+            let (mut client, sets) = (ring.connect(number % 2), &sets);
+            scope.spawn(move || {
+                (0..DEPTH / KEYS_COUNT).for_each(|_| client.send(sets.as_bytes()));
+                (0..DEPTH / KEYS_COUNT * KEYS_COUNT).for_each(|_| assert_eq!(client.read_line(), "STORED"));
+            });
+        }
+    });
+    assert_eq!([0, 1].map(|node| ring.connect(node).stat("", "evictions")), ["0", "0"]);
+}

@@ -83,6 +83,8 @@ pub(super) fn finish(
         client.receiving = Some(receiving);
         return Some(Outcome::Blocked);
     }
+    let share_bytes = context.arena.limit_bytes() / usize::from(context.shard.routes.cores_count());
+    client.replies.note_large_value(receiving.length, share_bytes / UNANSWERED_PART);
     client.http.midway = false;
     Some(Outcome::Done)
 }
@@ -107,3 +109,6 @@ fn refuse(
     client.input.starved_since = None;
     Some(Outcome::Done)
 }
+
+/// Pipelines keep at most one part in this many of the memory in large values that are not stored yet.
+const UNANSWERED_PART: usize = 8;

@@ -12,7 +12,7 @@
 //!
 //! Lives here: order, grouping, and the bytes kept meanwhile. Not here: sending the requests (`dispatch`).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use arrayvec::ArrayVec;
@@ -28,6 +28,8 @@ use crate::runtime::mesh::record::ReplyBytes;
 thread_local! {
     /// Stashes that are too large to stay with an idle connection. The next waiting connections of this core reuse them.
     static SPARE_STASHES: RefCell<ArrayVec<Vec<u8>, 2>> = const { RefCell::new(ArrayVec::new_const()) };
+    /// The sum of `LargeValues` over this core's connections.
+    static LARGE_VALUES_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The capacity of a full stash, allowing for the growth of its vector.
@@ -58,10 +60,23 @@ pub struct Replies {
     recent_bytes: usize,
     /// No request is accepted until all slots have been flushed.
     is_barred: bool,
+    large_values: LargeValues,
     /// Number of the first slot that `awaits_unmarked` examines.
     mark: u32,
     /// A bit for the routing hash of each unanswered request. Bits of answered requests may remain set.
     awaited: [u64; 4],
+}
+
+/// The bytes of the large values that a connection's requests have brought since it last had no slot.
+#[derive(Default)]
+struct LargeValues(usize);
+
+impl Drop for LargeValues {
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            LARGE_VALUES_BYTES.set(LARGE_VALUES_BYTES.get().saturating_sub(self.0));
+        }
+    }
 }
 
 enum Slot {
@@ -138,6 +153,16 @@ impl Replies {
     /// Makes `are_enough` true until all pending replies have been flushed.
     pub(crate) fn bar(&mut self) {
         self.is_barred = !self.is_empty();
+    }
+
+    /// Counts the large value of the last request, if that is unanswered. While this core's connections have `bytes_max` of those,
+    /// each waits for its replies. Their values would otherwise evict all items, and leave the links no memory for theirs.
+    pub(super) fn note_large_value(&mut self, bytes: usize, bytes_max: usize) {
+        if self.awaits_any() {
+            self.large_values.0 += bytes;
+            LARGE_VALUES_BYTES.set(LARGE_VALUES_BYTES.get() + bytes);
+            self.is_barred |= LARGE_VALUES_BYTES.get() >= bytes_max;
+        }
     }
 
     /// Whether a request that came after the last `mark` is unanswered. O(slots since then).
@@ -333,7 +358,7 @@ impl Replies {
                 Slot::Waiting(..) => debug_assert!(false, "a reply has not come"),
             });
         }
-        self.is_barred = false;
+        (self.is_barred, self.large_values) = Default::default();
     }
 
     /// Moves the leading ready replies to the output, even if their group is incomplete.
@@ -361,7 +386,7 @@ impl Replies {
             return;
         }
         self.slots.clear();
-        self.is_barred = false;
+        (self.is_barred, self.large_values) = Default::default();
         // A command on many keys has had a slot for each.
         self.slots.shrink_to(2 * limits::REPLIES_WAITING_MAX);
         self.stash.bytes.clear();
