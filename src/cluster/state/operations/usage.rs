@@ -18,6 +18,7 @@ use crate::limits;
 pub(super) struct Usage {
     /// Bytes of all commands.
     pub bytes: usize,
+    /// The requests of own clients, each by its `weight`.
     clients_count: usize,
     clients_bytes: usize,
     pub window: usize,
@@ -50,7 +51,7 @@ impl Usage {
     pub fn add(&mut self, origin: Origin, bytes: usize) {
         self.bytes += bytes;
         if let Origin::Connection(_) = origin {
-            self.clients_count += 1;
+            self.clients_count += weight(bytes);
             self.clients_bytes += bytes;
         }
     }
@@ -59,7 +60,7 @@ impl Usage {
     pub fn remove(&mut self, origin: Origin, bytes: usize) {
         self.bytes -= bytes;
         if let Origin::Connection(_) = origin {
-            self.clients_count -= 1;
+            self.clients_count -= weight(bytes);
             self.clients_bytes -= bytes;
         }
     }
@@ -100,6 +101,13 @@ impl Usage {
     }
 }
 
+/// The number of short requests that one of this length counts as. A few large values fill a queue as well as thousands of short ones.
+#[inline(always)]
+fn weight(bytes: usize) -> usize {
+    1 + bytes / WEIGHT_BYTES
+}
+
+const WEIGHT_BYTES: usize = 32 << 10;
 const WINDOW_MAX: usize = 2 * limits::PEER_WINDOW as usize;
 const WINDOW_MIN: usize = 32;
 /// The window grows by this part at each tick, and so takes 0.8 s from its least to its greatest size. The peak falls by as much.
@@ -133,6 +141,17 @@ mod tests {
         usage.remove(Origin::Connection(Ticket::NOBODY), 10);
         assert!(!usage.has_enough_clients());
         assert_eq!(fill(&mut Usage::default(), 16 << 10), 256);
+    }
+
+    #[test]
+    fn the_least_window_holds_only_a_few_large_values() {
+        let mut usage = Usage { window: WINDOW_MIN, turn_window: WINDOW_MIN, ..Usage::default() };
+        fill(&mut usage, 300_000);
+        assert_eq!(usage.clients_bytes, 4 * 300_000);
+        assert!(usage.is_loaded(), "a queue behind them must shrink the window");
+        (0..4).for_each(|_| usage.remove(Origin::Connection(Ticket::NOBODY), 300_000));
+        assert_eq!(fill(&mut usage, 1000), WINDOW_MIN);
+        assert_eq!(usage.clients_bytes, WINDOW_MIN * 1000);
     }
 
     /// The number of requests that one turn takes, which are answered before the next one.
