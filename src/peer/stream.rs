@@ -11,7 +11,8 @@
 //! While there is no memory for a large value, or the handler takes no more, the stream is blocked and keeps what has come.
 //! A command or a copy that is longer than this side takes is handled with a `Value::Dropped`, and its bytes are passed over: a node of
 //! protocol 6 does not know our bound. So is one for which no memory will come (`end_wait`). Responses and replayed replicas take an
-//! overdraft then: a full node must still serve reads, and get its items back after a restart.
+//! overdraft then: a full node must still serve reads, and get its items back after a restart. A cache's link takes a small one
+//! instead of waiting (`allow_overdraft`).
 //!
 //! Lives here: where a handshake ends, where a frame begins and ends. Not here: what is in them (`handshake`, `frame`), what they mean
 //! (`cluster`), sockets (`runtime`). The simulator moves its bytes through the same streams.
@@ -131,6 +132,14 @@ impl Stream {
         awaited.is_hopeless
     }
 
+    /// Lets a frame that waits for memory have it beyond the limit, if that stays within `overdraft_bytes`. True if `frames` should be
+    /// called again.
+    pub(crate) fn allow_overdraft(&mut self, arena: &Arena, overdraft_bytes: usize) -> bool {
+        let Some(awaited) = &mut self.decoder.awaited else { return false };
+        awaited.has_credit = arena.fits_overdraft(awaited.bytes, overdraft_bytes);
+        awaited.has_credit
+    }
+
     /// Takes the bytes that arrived after the handshake, for a connection that carries no frames.
     pub(crate) fn take_pending(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.decoder.pending)
@@ -209,6 +218,8 @@ pub(crate) struct Awaited {
     /// The frame can be rejected without its value.
     pub may_drop: bool,
     is_hopeless: bool,
+    /// The next try may exceed the limit.
+    has_credit: bool,
 }
 
 /// A frame whose large value is on its way.
@@ -377,7 +388,11 @@ impl Decoder {
         if let Some(awaited) = awaited.filter(|awaited| awaited.is_hopeless) {
             return Large::overdraw(arena, head, meta, awaited);
         }
-        match Large::lease(arena, head, meta) {
+        let leased = match awaited.filter(|awaited| awaited.has_credit) {
+            Some(awaited) => arena.with_credit(awaited.bytes + arena.segment_bytes(), || Large::lease(arena, head, meta)),
+            None => Large::lease(arena, head, meta),
+        };
+        match leased {
             Ok(large) => {
                 // Each retry has renewed the whole request, so the cores would evict as much again.
                 awaited.filter(|_| large.copies.is_some()).iter().for_each(|awaited| arena.satisfy(awaited.bytes));
@@ -385,7 +400,7 @@ impl Decoder {
             }
             Err(bytes) => {
                 arena.want(bytes + arena.segment_bytes());
-                self.awaited = Some(Awaited { bytes, may_drop, is_hopeless: false });
+                self.awaited = Some(Awaited { bytes, may_drop, is_hopeless: false, has_credit: false });
                 None
             }
         }
@@ -558,6 +573,30 @@ mod tests {
         drop(held);
         assert!(!feed(&mut stream, &[], true, &mut seen) && !stream.is_midway());
         assert_eq!(seen, [0, 1, 2]);
+    }
+
+    #[test]
+    fn large_values_exceed_the_limit_only_by_the_allowed_overdraft() {
+        let arena = Arena::new(8 << 20, 16 << 20, 1).unwrap();
+        let (_, mut stream) = pair(1000);
+        let _held: Vec<Body> = std::iter::from_fn(|| Body::lease(&arena, 1 << 19)).collect();
+        let mut stored = Vec::new();
+        let mut is_blocked = |stream: &mut Stream, fresh: &[u8]| {
+            let mut store = |frame: &Frame<'_>, _: &mut Buffer| {
+                let Value::Body(body) = frame.value else { panic!("a large value has a body") };
+                stored.push(body.clone());
+                Ok(true)
+            };
+            stream.frames(fresh, (&arena, Horizon::at(NOW)), &mut store).unwrap()
+        };
+        assert!(is_blocked(&mut stream, &frames(&[300_000; 6])));
+        while stream.allow_overdraft(&arena, 1 << 20) {
+            assert!(is_blocked(&mut stream, &[]), "each value needs an allowance of its own");
+        }
+        assert!(is_blocked(&mut stream, &[]));
+        assert_eq!(stored.len(), 3);
+        assert!(arena.excess_bytes() <= 1 << 20);
+        assert!(Body::lease(&arena, 100_000).is_none(), "clients get no credit");
     }
 
     #[test]

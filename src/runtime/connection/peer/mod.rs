@@ -359,6 +359,7 @@ impl Peer {
         context: &mut Context,
         clients: &mut ReplySink<'_>,
     ) -> Result<bool, FrameError> {
+        let mut has_overdrawn = false;
         loop {
             let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
             // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
@@ -367,8 +368,17 @@ impl Peer {
                 (may_drop || engine.has_precious())
                     && engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
             };
-            if !(is_blocked && self.stream.end_wait(is_hopeless)) {
-                return Ok(is_blocked);
+            if !is_blocked {
+                return Ok(false);
+            }
+            if self.stream.end_wait(is_hopeless) {
+                continue;
+            }
+            // Clients would take the freed memory first, for values that then wait for this link. So a cache evicts afterwards.
+            let overdraft_bytes = context.arena.limit_bytes() / LINK_OVERDRAFT_PART;
+            let may_overdraw = !std::mem::replace(&mut has_overdrawn, true) && context.shard.engine.evicts_for(0);
+            if !(may_overdraw && self.stream.allow_overdraft(&context.arena, overdraft_bytes)) {
+                return Ok(true);
             }
         }
     }
@@ -677,3 +687,6 @@ fn warn_of_view(identity: &Identity, context: &Context) {
 fn is_large(frame: &Frame<'_>) -> bool {
     matches!(frame.value, Value::Body(_))
 }
+
+/// A cache exceeds its memory by at most one part in this many for the large values of other nodes.
+const LINK_OVERDRAFT_PART: usize = 16;
