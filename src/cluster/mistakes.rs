@@ -287,4 +287,7 @@ pub enum Mistake {
     /// A report of uses, or the item for it, is dropped if its link is full or a lease is late.
     #[cfg(feature = "planted_faults")]
     UsesNotPostponed,
+    /// A write takes the later one that its own replica carried for another node's write, once the item is evicted here.
+    #[cfg(feature = "planted_faults")]
+    OwnWriteConflicts,
 }

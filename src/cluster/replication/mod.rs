@@ -315,8 +315,11 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, 
 
 /// Handles a node's response to a replica.
 pub(super) fn on_copy_answer(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, outcome: Outcome) {
+    let is_mistaken = planted!(turn.cluster.options, OwnWriteConflicts);
     let Some(op) = turn.cluster.operations.at(attempt) else { return };
-    let version = op.write_state().version;
+    let write = op.write_state();
+    // A delayed replica carries the later writes of its key, and the item that would show them as ours may be evicted by now.
+    let version = if is_mistaken { write.version } else { write.version.max(write.sent_version) };
     match outcome.done {
         PutDone::Taken => placed(turn, attempt, node),
         PutDone::Kept(other) if other <= version => placed(turn, attempt, node),

@@ -5,6 +5,7 @@
 //! Lives here: the stories. Not here: runs by seed (`main`), mistakes that laws see in these (`controls`).
 
 pub(crate) mod coordinators;
+mod evicted;
 mod flushes;
 mod hot_keys;
 mod kept;
