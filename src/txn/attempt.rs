@@ -50,6 +50,14 @@ struct Order {
     commands: Batch,
 }
 
+/// The result of one round of lock requests.
+struct Tried {
+    /// The replies of the keys that were free.
+    replies: BTreeMap<KeyName, Reply>,
+    /// The round took so long that a lock might expire between two writes.
+    is_late: bool,
+}
+
 impl<'a, N: Nodes> Attempt<'a, N> {
     pub(super) fn new(nodes: &'a mut N, job: Job<'a>) -> Self {
         nodes.discard_replies();
@@ -88,10 +96,38 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         looks: &BTreeMap<&KeyName, Look>,
         life_ms: u32,
     ) -> Result<Option<BTreeMap<KeyName, Reply>>, Failure> {
+        let Tried { replies, is_late } = self.try_each(looks, life_ms, |look| look.commands.clone()).await?;
+        if replies.len() == looks.len() && (!is_late || self.hold_again(looks, life_ms).await?) {
+            return Ok(Some(replies));
+        }
+        drop(replies);
+        self.nodes.discard_replies();
+        self.release(|_| true).await;
+        Ok(None)
+    }
+
+    /// Replaces old locks by new ones, and returns whether the replies to their reads still hold. Long replies would be as late in
+    /// every attempt. The old locks are released first, so that no command waits for two lifetimes.
+    async fn hold_again(&mut self, looks: &BTreeMap<&KeyName, Look>, life_ms: u32) -> Result<bool, Failure> {
+        let versions = self.held.clone();
+        if !self.release(|_| true).await {
+            return Ok(false);
+        }
+        let Tried { is_late, .. } = self.try_each(looks, life_ms, |_| Batch::default()).await?;
+        Ok(!is_late && self.held == versions)
+    }
+
+    /// Takes the locks that are free, in one round trip.
+    async fn try_each(
+        &mut self,
+        looks: &BTreeMap<&KeyName, Look>,
+        life_ms: u32,
+        reads: fn(&Look) -> Batch,
+    ) -> Result<Tried, Failure> {
         let began_ms = self.nodes.elapsed_ms();
         let order = |(key, look): (&&KeyName, &Look)| {
             let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
-            Order { key: (*key).clone(), claim, commands: look.commands.clone() }
+            Order { key: (*key).clone(), claim, commands: reads(look) }
         };
         let (mut replies, mut failure) = (BTreeMap::new(), None);
         for (key, reply) in looks.keys().zip(self.send_all(looks.iter().map(order).collect()).await) {
@@ -106,14 +142,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
             }
         }
         failure.map_or(Ok(()), Err)?;
-        // After a long wait for one key, another lock might expire between two writes.
-        if replies.len() == looks.len() && self.nodes.elapsed_ms() - began_ms <= u64::from(life_ms / 2) {
-            return Ok(Some(replies));
-        }
-        drop(replies);
-        self.nodes.discard_replies();
-        self.release(|_| true).await;
-        Ok(None)
+        Ok(Tried { replies, is_late: self.nodes.elapsed_ms() - began_ms > u64::from(life_ms / 2) })
     }
 
     pub(super) fn holds(&self, key: &KeyName) -> bool {
@@ -219,3 +248,67 @@ pub(super) fn life_ms(keys_count: usize) -> u32 {
 const LIFE_MS: u32 = 2000;
 /// Additional lifetime for each key of the job: its lock may take a round trip of its own.
 const LIFE_MS_PER_KEY: u32 = 10;
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::block_on;
+
+    use super::*;
+    use crate::call::Protocol;
+    use crate::call::images::Images;
+    use crate::txn::optimistic::Question;
+    use crate::txn::strategies::batch_of;
+
+    /// A ring whose reads take longer than a lock lives, and whose keys all have one version.
+    #[derive(Default)]
+    struct SlowReads {
+        now_ms: u64,
+        rounds_count: u64,
+        /// The keys are written before the round with this number.
+        written_at: Option<u64>,
+    }
+
+    impl Nodes for SlowReads {
+        async fn ask(&mut self, requests: Vec<Request>) -> Vec<Vec<u8>> {
+            self.rounds_count += 1;
+            self.now_ms += if requests.iter().any(|request| !request.value.is_empty()) { 3000 } else { 1 };
+            let version = 7 + u64::from(self.written_at.is_some_and(|round| round <= self.rounds_count));
+            let reply = |request: &Request| match Claim::from_words(&request.words) {
+                Some((_, Claim::FinishIf { version: held })) if held != version => crate::resp::errors::LOST_REPLY.to_vec(),
+                _ if request.value.is_empty() => format!(":{version}\r\n*0\r\n").into_bytes(),
+                _ => format!(":{version}\r\n*1\r\n+read\r\n").into_bytes(),
+            };
+            requests.iter().map(reply).collect()
+        }
+
+        fn run(&mut self, _: &mut HashMap<u8, Images>, _: &Batch, _: Option<Protocol>) -> Outcome {
+            unreachable!("the test only takes locks")
+        }
+
+        fn begin_attempt(&mut self) -> u64 {
+            1
+        }
+
+        fn elapsed_ms(&self) -> u64 {
+            self.now_ms
+        }
+    }
+
+    /// The answers to the reads of two keys, if both are locked afterwards.
+    fn locked_reads(written_at: Option<u64>) -> Option<Vec<Vec<u8>>> {
+        let (registry, batch) = (crate::types::built_in(), Batch::default());
+        let keys = [b"a", b"b"].map(|name| KeyName { database: 0, name: name[..].into() });
+        let look = |key| (key, Look { commands: batch_of(&Question::take(key), registry), room_bytes: 0 });
+        let mut nodes = SlowReads { written_at, ..SlowReads::default() };
+        let mut attempt = Attempt::new(&mut nodes, Job::new(registry, &batch, None));
+        let replies = block_on(attempt.try_hold(&keys.iter().map(look).collect(), life_ms(2))).unwrap();
+        assert_eq!(keys.each_ref().map(|key| attempt.holds(key)), [replies.is_some(); 2]);
+        Some(replies?.into_values().flat_map(|reply| reply.answers).collect())
+    }
+
+    #[test]
+    fn reads_that_outlast_their_locks_count_if_no_key_has_changed() {
+        assert_eq!(locked_reads(None).unwrap(), [b"+read\r\n"; 2]);
+        assert_eq!([2, 3].map(|round| locked_reads(Some(round))), [None, None]);
+    }
+}
