@@ -510,6 +510,8 @@ pub const REPLAY_WINDOW_MIN: u32 = 4;
 pub(crate) const REPLAY_OVERDRAFT_PART: usize = 10;
 /// A node that may not evict receives a long response unless it exceeds its memory by one part in this many already.
 pub(crate) const RESPONSE_OVERDRAFT_PART: usize = 4;
+/// A cache exceeds its memory by at most one part in this many for the large values of other nodes.
+pub(crate) const LINK_OVERDRAFT_PART: usize = 16;
 
 /// Time that a replayed item may take to be taken before the window is halved, in milliseconds.
 pub const REPLAY_SLOW_MS: u64 = 20;

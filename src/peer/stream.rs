@@ -12,7 +12,7 @@
 //! A command or a copy that is longer than this side takes is handled with a `Value::Dropped`, and its bytes are passed over: a node of
 //! protocol 6 does not know our bound. So is one for which no memory will come (`end_wait`). Responses and replayed replicas take an
 //! overdraft then: a full node must still serve reads, and get its items back after a restart. A cache's link takes a small one
-//! instead of waiting (`allow_overdraft`).
+//! instead of waiting, and evicts afterwards.
 //!
 //! Lives here: where a handshake ends, where a frame begins and ends. Not here: what is in them (`handshake`, `frame`), what they mean
 //! (`cluster`), sockets (`runtime`). The simulator moves its bytes through the same streams.
@@ -125,19 +125,11 @@ impl Stream {
             || self.decoder.dropped_bytes > 0
     }
 
-    /// Ends a frame's wait for memory, if `is_hopeless` says that none will come. True if `frames` should be called again.
-    pub(crate) fn end_wait(&mut self, is_hopeless: impl FnOnce(Awaited) -> bool) -> bool {
+    /// Lets a frame that waits for memory try the overdraft that `choose` names. True if `frames` should be called again.
+    pub(crate) fn end_wait(&mut self, choose: impl FnOnce(Awaited) -> Option<Overdraft>) -> bool {
         let Some(awaited) = &mut self.decoder.awaited else { return false };
-        awaited.is_hopeless = is_hopeless(*awaited);
-        awaited.is_hopeless
-    }
-
-    /// Lets a frame that waits for memory have it beyond the limit, if that stays within `overdraft_bytes`. True if `frames` should be
-    /// called again.
-    pub(crate) fn allow_overdraft(&mut self, arena: &Arena, overdraft_bytes: usize) -> bool {
-        let Some(awaited) = &mut self.decoder.awaited else { return false };
-        awaited.has_credit = arena.fits_overdraft(awaited.bytes, overdraft_bytes);
-        awaited.has_credit
+        awaited.overdraft = choose(*awaited);
+        awaited.overdraft.is_some()
     }
 
     /// Takes the bytes that arrived after the handshake, for a connection that carries no frames.
@@ -217,9 +209,17 @@ pub(crate) struct Awaited {
     pub bytes: usize,
     /// The frame can be rejected without its value.
     pub may_drop: bool,
-    is_hopeless: bool,
-    /// The next try may exceed the limit.
-    has_credit: bool,
+    /// Set if the next try may exceed the limit.
+    overdraft: Option<Overdraft>,
+}
+
+/// The reason why a frame may exceed the memory's limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overdraft {
+    /// A cache evicts for the value afterwards. If the overdraft is used up, the frame waits on.
+    UntilEvicted,
+    /// No memory will come. If the overdraft is used up, the frame's wait ends without its value.
+    LastResort,
 }
 
 /// A frame whose large value is on its way.
@@ -261,20 +261,25 @@ impl Large {
         }
     }
 
-    /// Takes the memory for a frame beyond the limit. `None` for a new write, and if the overdraft is used up.
+    /// Takes the memory for a frame beyond the limit. A new write has no last resort.
+    ///
+    /// # Errors
+    /// As `lease`.
     #[cold]
-    fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited) -> Option<Self> {
+    fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited) -> Result<Self, usize> {
         let bytes = awaited.bytes + arena.segment_bytes();
-        let may_overdraw = match awaited.may_drop {
-            true => head.is_replayed() && arena.fits_overdraft(bytes, arena.replay_overdraft_bytes()),
-            false => arena.excess_bytes() < arena.limit_bytes() / limits::RESPONSE_OVERDRAFT_PART,
+        let is_last_resort = awaited.overdraft == Some(Overdraft::LastResort);
+        let has_room = match is_last_resort {
+            false => arena.fits_overdraft(awaited.bytes, arena.limit_bytes() / limits::LINK_OVERDRAFT_PART),
+            true if awaited.may_drop => head.is_replayed() && arena.fits_overdraft(bytes, arena.replay_overdraft_bytes()),
+            true => arena.excess_bytes() < arena.limit_bytes() / limits::RESPONSE_OVERDRAFT_PART,
         };
-        if !may_overdraw {
-            return None;
+        if !has_room {
+            return Err(awaited.bytes);
         }
-        let mut large = arena.with_credit(bytes, || Self::lease(arena, head, meta)).ok()?;
-        large.body.is_overdraft = true;
-        Some(large)
+        let mut large = arena.with_credit(bytes, || Self::lease(arena, head, meta))?;
+        large.body.is_overdraft = is_last_resort;
+        Ok(large)
     }
 }
 
@@ -385,13 +390,13 @@ impl Decoder {
     /// Takes the memory for a large value. Without it, the frame is `awaited`, unless its wait has ended.
     fn lease(&mut self, arena: &Arc<Arena>, head: Head, meta: &[u8], may_drop: bool) -> Option<Large> {
         let awaited = self.awaited.take();
-        if let Some(awaited) = awaited.filter(|awaited| awaited.is_hopeless) {
-            return Large::overdraw(arena, head, meta, awaited);
-        }
-        let leased = match awaited.filter(|awaited| awaited.has_credit) {
-            Some(awaited) => arena.with_credit(awaited.bytes + arena.segment_bytes(), || Large::lease(arena, head, meta)),
-            None => Large::lease(arena, head, meta),
+        let leased = match awaited {
+            Some(awaited @ Awaited { overdraft: Some(_), .. }) => Large::overdraw(arena, head, meta, awaited),
+            _ => Large::lease(arena, head, meta),
         };
+        if awaited.is_some_and(|awaited| awaited.overdraft == Some(Overdraft::LastResort)) {
+            return leased.ok();
+        }
         match leased {
             Ok(large) => {
                 // Each retry has renewed the whole request, so the cores would evict as much again.
@@ -400,7 +405,7 @@ impl Decoder {
             }
             Err(bytes) => {
                 arena.want(bytes + arena.segment_bytes());
-                self.awaited = Some(Awaited { bytes, may_drop, is_hopeless: false, has_credit: false });
+                self.awaited = Some(Awaited { bytes, may_drop, overdraft: None });
                 None
             }
         }
@@ -577,7 +582,7 @@ mod tests {
 
     #[test]
     fn large_values_exceed_the_limit_only_by_the_allowed_overdraft() {
-        let arena = Arena::new(8 << 20, 16 << 20, 1).unwrap();
+        let arena = Arena::new(16 << 20, 32 << 20, 1).unwrap();
         let (_, mut stream) = pair(1000);
         let _held: Vec<Body> = std::iter::from_fn(|| Body::lease(&arena, 1 << 19)).collect();
         let mut stored = Vec::new();
@@ -590,7 +595,8 @@ mod tests {
             stream.frames(fresh, (&arena, Horizon::at(NOW)), &mut store).unwrap()
         };
         assert!(is_blocked(&mut stream, &frames(&[300_000; 6])));
-        while stream.allow_overdraft(&arena, 1 << 20) {
+        for _ in 0..6 {
+            assert!(stream.end_wait(|_| Some(Overdraft::UntilEvicted)));
             assert!(is_blocked(&mut stream, &[]), "each value needs an allowance of its own");
         }
         assert!(is_blocked(&mut stream, &[]));

@@ -25,7 +25,7 @@ use crate::node::start::StartError;
 use crate::peer::frame::{self, Frame, Horizon, Kind, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::refusal::Cause;
-use crate::peer::stream::Stream;
+use crate::peer::stream::{Overdraft, Stream};
 use crate::runtime::connection::users;
 use crate::runtime::os::clock::{system_ms, unix_ms};
 use crate::runtime::shared::Shared;
@@ -206,7 +206,7 @@ impl RpcClient {
             read.map_err(|garbled| format!("its answer cannot be read: {}", garbled.0))
         };
         // No tick retries this stream, so a long reply to a full node takes the overdraft of responses at once.
-        if is_blocked(stream, fresh)? && (!stream.end_wait(|_| true) || is_blocked(stream, &[])?) {
+        if is_blocked(stream, fresh)? && (!stream.end_wait(|_| Some(Overdraft::LastResort)) || is_blocked(stream, &[])?) {
             return Err("this node has no memory for its answer; try again, or raise --memory_size".into());
         }
         Ok(answer)

@@ -37,7 +37,7 @@ use crate::peer::agreement::{Feature, Offer};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::relay::{self, Relay};
-use crate::peer::stream::{Awaited, Stream};
+use crate::peer::stream::{Awaited, Overdraft, Stream};
 use crate::placement::NodeId;
 use crate::routing::ShardId;
 use crate::runtime::context::Context;
@@ -361,23 +361,21 @@ impl Peer {
     ) -> Result<bool, FrameError> {
         let mut has_overdrawn = false;
         loop {
-            let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
-            // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
-            let (engine, now) = (&mut context.shard.engine, context.now);
-            let is_hopeless = |Awaited { bytes, may_drop, .. }| {
-                (may_drop || engine.has_precious())
-                    && engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
-            };
-            if !is_blocked {
+            if !self.frames(at, std::mem::take(&mut fresh), context, clients)? {
                 return Ok(false);
             }
-            if self.stream.end_wait(is_hopeless) {
-                continue;
-            }
-            // Clients would take the freed memory first, for values that then wait for this link. So a cache evicts afterwards.
-            let overdraft_bytes = context.arena.limit_bytes() / LINK_OVERDRAFT_PART;
-            let may_overdraw = !std::mem::replace(&mut has_overdrawn, true) && context.shard.engine.evicts_for(0);
-            if !(may_overdraw && self.stream.allow_overdraft(&context.arena, overdraft_bytes)) {
+            let (engine, now) = (&mut context.shard.engine, context.now);
+            let choose = |Awaited { bytes, may_drop, .. }| {
+                // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
+                if (may_drop || engine.has_precious())
+                    && engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
+                {
+                    return Some(Overdraft::LastResort);
+                }
+                // Clients would take the freed memory first, for values that then wait for this link. So a cache evicts afterwards.
+                (!std::mem::replace(&mut has_overdrawn, true) && engine.evicts_for(0)).then_some(Overdraft::UntilEvicted)
+            };
+            if !self.stream.end_wait(choose) {
                 return Ok(true);
             }
         }
@@ -687,6 +685,3 @@ fn warn_of_view(identity: &Identity, context: &Context) {
 fn is_large(frame: &Frame<'_>) -> bool {
     matches!(frame.value, Value::Body(_))
 }
-
-/// A cache exceeds its memory by at most one part in this many for the large values of other nodes.
-const LINK_OVERDRAFT_PART: usize = 16;
