@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::lock_request::{Claim, Request};
 use super::replies::{self, Reply};
-use super::{AGAIN, Failure, Job, Nodes, Outcome};
+use super::{AGAIN, Failure, Job, Nodes, Outcome, TIMEOUT_MS};
 use crate::call::batch::{self, Batch};
 use crate::call::flag;
 use crate::key::KeyName;
@@ -50,11 +50,12 @@ struct Order {
     commands: Batch,
 }
 
-/// The result of one round of lock requests.
-struct Tried {
-    /// The replies of the keys that were free.
+/// The result of one pass over the keys.
+#[derive(Default)]
+struct Locked {
+    /// The replies of the keys that were locked.
     replies: BTreeMap<KeyName, Reply>,
-    /// The round took so long that a lock might expire between two writes.
+    /// The pass took so long that a lock might expire between two writes.
     is_late: bool,
 }
 
@@ -66,65 +67,40 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Locks the keys whose coordinators support locks. Returns each key's reply to its reads.
     pub(super) async fn hold(&mut self, looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
-        let life_ms = life_ms(looks.len());
-        if looks.len() > 1
-            && let Some(replies) = self.try_hold(&looks, life_ms).await?
-        {
-            return Ok(replies);
-        }
-        let (mut replies, mut since_ms) = (BTreeMap::new(), None);
-        for (key, Look { commands, room_bytes }) in looks {
-            let claim = Claim::Hold { life_ms, room_bytes: room_bytes as u32 };
-            let reply = match self.send(key, claim, commands).await {
-                Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
-                reply => reply,
-            }?;
-            self.held.extend(reply.version.map(|version| (key.clone(), version)));
-            replies.insert(key.clone(), reply);
-            // After a long wait for this key, the first lock might expire between two writes.
-            let now_ms = self.nodes.elapsed_ms();
-            if now_ms - *since_ms.get_or_insert(now_ms) > u64::from(life_ms / 2) {
-                return Err(AGAIN);
-            }
+        let Locked { replies, is_late } = self.lock(&looks, |look| look.commands.clone()).await?;
+        if is_late && !self.lock_again(&looks).await? {
+            return Err(AGAIN);
         }
         Ok(replies)
     }
 
-    /// Takes all locks in one round trip. `None`, with no key locked, if one was not free.
-    async fn try_hold(
-        &mut self,
-        looks: &BTreeMap<&KeyName, Look>,
-        life_ms: u32,
-    ) -> Result<Option<BTreeMap<KeyName, Reply>>, Failure> {
-        let Tried { replies, is_late } = self.try_each(looks, life_ms, |look| look.commands.clone()).await?;
-        if replies.len() == looks.len() && (!is_late || self.hold_again(looks, life_ms).await?) {
-            return Ok(Some(replies));
-        }
-        drop(replies);
-        self.nodes.discard_replies();
-        self.release(|_| true).await;
-        Ok(None)
-    }
-
     /// Replaces old locks by new ones, and returns whether the replies to their reads still hold. Long replies would be as late in
     /// every attempt. The old locks are released first, so that no command waits for two lifetimes.
-    async fn hold_again(&mut self, looks: &BTreeMap<&KeyName, Look>, life_ms: u32) -> Result<bool, Failure> {
+    async fn lock_again(&mut self, looks: &BTreeMap<&KeyName, Look>) -> Result<bool, Failure> {
         let versions = self.held.clone();
         if !self.release(|_| true).await {
             return Ok(false);
         }
-        let Tried { is_late, .. } = self.try_each(looks, life_ms, |_| Batch::default()).await?;
+        let Locked { is_late, .. } = self.lock(looks, |_| Batch::default()).await?;
         Ok(!is_late && self.held == versions)
     }
 
+    async fn lock(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+        if looks.len() > 1 {
+            let locked = self.lock_free_keys(looks, reads).await?;
+            if locked.replies.len() == looks.len() {
+                return Ok(locked);
+            }
+            drop(locked);
+            self.nodes.discard_replies();
+            self.release(|_| true).await;
+        }
+        self.lock_ascending(looks, reads).await
+    }
+
     /// Takes the locks that are free, in one round trip.
-    async fn try_each(
-        &mut self,
-        looks: &BTreeMap<&KeyName, Look>,
-        life_ms: u32,
-        reads: fn(&Look) -> Batch,
-    ) -> Result<Tried, Failure> {
-        let began_ms = self.nodes.elapsed_ms();
+    async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+        let (began_ms, life_ms) = (self.nodes.elapsed_ms(), life_ms(looks.len()));
         let order = |(key, look): (&&KeyName, &Look)| {
             let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
             Order { key: (*key).clone(), claim, commands: reads(look) }
@@ -142,7 +118,28 @@ impl<'a, N: Nodes> Attempt<'a, N> {
             }
         }
         failure.map_or(Ok(()), Err)?;
-        Ok(Tried { replies, is_late: self.nodes.elapsed_ms() - began_ms > u64::from(life_ms / 2) })
+        Ok(Locked { replies, is_late: self.nodes.elapsed_ms() - began_ms > u64::from(life_ms / 2) })
+    }
+
+    /// Waits for one lock after the other.
+    async fn lock_ascending(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+        let (mut locked, mut since_ms, life_ms) = (Locked::default(), None, life_ms(looks.len()));
+        for (&key, look) in looks {
+            if locked.is_late && self.nodes.elapsed_ms() > TIMEOUT_MS {
+                return Err(AGAIN);
+            }
+            let claim = Claim::Hold { life_ms, room_bytes: look.room_bytes as u32 };
+            let reply = match self.send(key, claim, reads(look)).await {
+                Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
+                reply => reply,
+            }?;
+            self.held.extend(reply.version.map(|version| (key.clone(), version)));
+            locked.replies.insert(key.clone(), reply);
+            // The wait for the first lock does not shorten its life.
+            let now_ms = self.nodes.elapsed_ms();
+            locked.is_late = now_ms - *since_ms.get_or_insert(now_ms) > u64::from(life_ms / 2);
+        }
+        Ok(locked)
     }
 
     pub(super) fn holds(&self, key: &KeyName) -> bool {
@@ -259,22 +256,25 @@ mod tests {
     use crate::txn::optimistic::Question;
     use crate::txn::strategies::batch_of;
 
-    /// A ring whose reads take longer than a lock lives, and whose keys all have one version.
+    /// A ring whose reads take most of a lock's life, and whose keys all have one version.
     #[derive(Default)]
     struct SlowReads {
         now_ms: u64,
         rounds_count: u64,
         /// The keys are written before the round with this number.
         written_at: Option<u64>,
+        /// Other jobs hold the locks, so only a request that waits gets one.
+        is_busy: bool,
     }
 
     impl Nodes for SlowReads {
         async fn ask(&mut self, requests: Vec<Request>) -> Vec<Vec<u8>> {
             self.rounds_count += 1;
-            self.now_ms += if requests.iter().any(|request| !request.value.is_empty()) { 3000 } else { 1 };
+            self.now_ms += if requests.iter().any(|request| !request.value.is_empty()) { 1500 } else { 1 };
             let version = 7 + u64::from(self.written_at.is_some_and(|round| round <= self.rounds_count));
             let reply = |request: &Request| match Claim::from_words(&request.words) {
                 Some((_, Claim::FinishIf { version: held })) if held != version => crate::resp::errors::LOST_REPLY.to_vec(),
+                Some((_, Claim::TryHold { .. })) if self.is_busy => crate::resp::errors::LOST_REPLY.to_vec(),
                 _ if request.value.is_empty() => format!(":{version}\r\n*0\r\n").into_bytes(),
                 _ => format!(":{version}\r\n*1\r\n+read\r\n").into_bytes(),
             };
@@ -295,20 +295,22 @@ mod tests {
     }
 
     /// The answers to the reads of two keys, if both are locked afterwards.
-    fn locked_reads(written_at: Option<u64>) -> Option<Vec<Vec<u8>>> {
+    fn locked_reads(mut nodes: SlowReads) -> Result<Vec<Vec<u8>>, Failure> {
         let (registry, batch) = (crate::types::built_in(), Batch::default());
         let keys = [b"a", b"b"].map(|name| KeyName { database: 0, name: name[..].into() });
         let look = |key| (key, Look { commands: batch_of(&Question::take(key), registry), room_bytes: 0 });
-        let mut nodes = SlowReads { written_at, ..SlowReads::default() };
         let mut attempt = Attempt::new(&mut nodes, Job::new(registry, &batch, None));
-        let replies = block_on(attempt.try_hold(&keys.iter().map(look).collect(), life_ms(2))).unwrap();
-        assert_eq!(keys.each_ref().map(|key| attempt.holds(key)), [replies.is_some(); 2]);
-        Some(replies?.into_values().flat_map(|reply| reply.answers).collect())
+        let replies = block_on(attempt.hold(keys.iter().map(look).collect()))?;
+        assert!(keys.iter().all(|key| attempt.holds(key)));
+        Ok(replies.into_values().flat_map(|reply| reply.answers).collect())
     }
 
     #[test]
     fn reads_that_outlast_their_locks_count_if_no_key_has_changed() {
-        assert_eq!(locked_reads(None).unwrap(), [b"+read\r\n"; 2]);
-        assert_eq!([2, 3].map(|round| locked_reads(Some(round))), [None, None]);
+        for (is_busy, later_rounds) in [(false, 2..=3), (true, 5..=9)] {
+            let ring = |written_at| SlowReads { written_at, is_busy, ..SlowReads::default() };
+            assert_eq!(locked_reads(ring(None)).unwrap(), [b"+read\r\n"; 2]);
+            later_rounds.for_each(|round| assert_eq!(locked_reads(ring(Some(round))), Err(AGAIN), "round {round}"));
+        }
     }
 }

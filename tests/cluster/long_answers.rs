@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use support::ring::{Client, Ring};
 use support::uring;
-use support::wait::until;
 
 use crate::redis::collections::{answer, ask, request};
 
@@ -81,15 +80,10 @@ fn slow_readers_take_no_memory_hold_up_nobody_and_get_the_hash_as_it_was() {
 
 /// Sends a transaction, and reads up to its first answer.
 fn begin_transaction(client: &mut Client, commands: &[&[&str]]) {
-    assert_eq!(send_transaction(client, commands), format!("*{}", commands.len()));
-}
-
-/// Returns the first line of the reply to EXEC.
-fn send_transaction(client: &mut Client, commands: &[&[&str]]) -> String {
     assert_eq!(ask(client, &["MULTI"]), ["OK"]);
     commands.iter().for_each(|words| assert_eq!(ask(client, words), ["QUEUED"]));
     client.send(&request(&["EXEC"]));
-    client.read_line()
+    assert_eq!(client.read_line(), format!("*{}", commands.len()));
 }
 
 fn expect_hash(client: &mut Client) {
@@ -232,12 +226,7 @@ fn a_transaction_that_meets_a_busy_lock_has_all_its_room() {
         // The transaction thread drives a long request, and a core a short one.
         let reader = scope.spawn(|| {
             for value in ["v".to_string(), "v".repeat(100_000)].iter().cycle().take(4) {
-                // On a loaded machine the locks may expire first.
-                until(|| {
-                    let line = send_transaction(&mut client, &[READ_BIG, READ_BIG, &["SISMEMBER", &apart, value]]);
-                    assert!(line == "*3" || line.ends_with("nothing was done"), "{line}");
-                    line == "*3"
-                });
+                begin_transaction(&mut client, &[READ_BIG, READ_BIG, &["SISMEMBER", &apart, value]]);
                 (0..2).for_each(|_| expect_hash(&mut client));
                 assert_eq!(client.read_line(), ":0");
             }
