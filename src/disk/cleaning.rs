@@ -230,10 +230,19 @@ impl Pace {
             && unswept_bytes / REWRITE_FACTOR_MIN >= self.live_bytes
     }
 
-    /// The number of files retired by a rewrite that the log will reuse before the next rewrite.
+    /// The number of cleaned files that may wait for the log's usual syncs to release them. A forced release takes three syncs in
+    /// a row, and in a series of epochs the first is on every core.
+    pub fn unreleased_count_max(&self, unswept_bytes: u64, options: &LogOptions) -> u64 {
+        // The other half of the room takes the writes during a forced release.
+        let room_bytes = if self.is_short() { 0 } else { Self::closed_bytes_max(options).saturating_sub(unswept_bytes) / 2 };
+        room_bytes.min(unswept_bytes / UNRELEASED_PART) / options.file_bytes
+    }
+
+    /// The number of released files that the log will reuse before the next rewrite or release.
     pub fn reused_count(&self, unswept_bytes: u64, options: &LogOptions) -> usize {
         let bytes = self.rewrite_goal_bytes(options).filter(|_| !self.is_short()).unwrap_or(0);
-        (bytes.saturating_sub(unswept_bytes) / options.file_bytes) as usize
+        (bytes.saturating_sub(unswept_bytes) / options.file_bytes).max(self.unreleased_count_max(unswept_bytes, options))
+            as usize
     }
 
     /// The size of the closed files above which a small log is rewritten; `None` for a log that is too large for that.
@@ -245,7 +254,8 @@ impl Pace {
 
     /// The size of the closed files above which the log is cleaned.
     fn goal_bytes(&self, options: &LogOptions) -> u64 {
-        // With the files that are open, spare or retired, the log takes 2.25 times its live bytes. A log of few files takes more.
+        // With the files that are open or spare, the log takes 2.25 times its live bytes, and cleaned ones add up to an eighth. A log
+        // of few files takes more.
         let ample_bytes = (self.live_bytes / 4).saturating_mul(9).saturating_sub((SPARES_COUNT + 2) * options.file_bytes);
         let least_bytes = self.live_bytes.saturating_mul(2).max(options.file_bytes);
         let goal_bytes = ample_bytes.max(least_bytes).min(Self::closed_bytes_max(options) / 16 * 15);
@@ -255,6 +265,8 @@ impl Pace {
 
 /// A log of 1.25 times its live bytes appends 2.8 bytes again for each new one under zipf (simulated); this leaves a margin.
 const CREDIT_PER_BYTE: u64 = 4;
+/// Cleaned files that wait for their release add at most one part in this many to the log.
+const UNRELEASED_PART: u64 = 8;
 /// A small log grows to this multiple of its live bytes. Its rewrite then adds a seventh to the writes.
 const REWRITE_FACTOR: u64 = 8;
 /// Below this factor a rewrite appends more than cleaning does.

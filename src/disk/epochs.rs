@@ -40,6 +40,8 @@ pub(super) struct Series {
     changed_since: Option<Monotonic>,
     /// A caller waits for the end of the next epoch.
     is_awaited: bool,
+    /// The oldest file that the log needed at the last epoch that ended with a sync of all logs.
+    synced_oldest: u64,
     /// The serial of the mark that ends the series.
     pub end: Option<u64>,
 }
@@ -82,7 +84,15 @@ pub(crate) enum Wish {
 
 impl Series {
     pub fn new(point: Point) -> Self {
-        Self { confirmed: point, pending: VecDeque::new(), durable: 0, changed_since: None, is_awaited: false, end: None }
+        Self {
+            confirmed: point,
+            pending: VecDeque::new(),
+            durable: 0,
+            changed_since: None,
+            is_awaited: false,
+            synced_oldest: 0,
+            end: None,
+        }
     }
 
     pub fn confirmed(&self) -> Point {
@@ -93,6 +103,11 @@ impl Series {
     pub fn push(&mut self, epoch: u64, serial: u64, point: Point, at: Monotonic) {
         self.pending.push_back(Ended { epoch, serial, point, at });
         (self.changed_since, self.is_awaited) = (None, false);
+    }
+
+    /// Records that all logs sync the epoch that has just ended.
+    pub fn note_synced_end(&mut self) {
+        self.synced_oldest = self.last_point().oldest;
     }
 
     /// Returns the epoch up to which this log is durable, given that the mark `serial` is. That may be an epoch that it has skipped.
@@ -124,6 +139,11 @@ impl Series {
         self.is_awaited |= position > self.confirmed.position;
     }
 
+    /// Records that the log needs the space of the files that it had cleaned at this point.
+    pub fn note_release_wish(&mut self, point: Point) {
+        self.is_awaited |= point.oldest > self.confirmed.oldest.max(self.synced_oldest);
+    }
+
     pub fn wish(&mut self, point: Point, syncing: Syncing, now: Monotonic) -> Wish {
         // With `Always`, the writes that arrive during one sync share the next.
         if self.end.is_some() || (syncing == Syncing::Always && !self.pending.is_empty()) {
@@ -134,7 +154,7 @@ impl Series {
             self.changed_since.get_or_insert(now);
         }
         match () {
-            () if self.is_awaited || point.oldest > last.oldest => Wish::Now,
+            () if self.is_awaited => Wish::Now,
             () if point != last && syncing == Syncing::Always => Wish::Now,
             () if point != last => Wish::Soon,
             () => Wish::Never,
@@ -270,6 +290,23 @@ mod tests {
             let complete = logs.iter_mut().filter_map(lose).min().unwrap_or(13) as usize - 1;
             assert_eq!(cut(&logs), (complete > 0).then(|| history[complete].to_vec()), "seed {seed}");
         }
+    }
+
+    #[test]
+    fn a_cleaned_file_syncs_all_logs_only_if_its_space_is_needed() {
+        let (now, cleaned) = (Monotonic::LONG_AGO, Point { position: Position(1), oldest: 2 });
+        let mut series = Series::new(Point { oldest: 1, ..cleaned });
+        assert_eq!(series.wish(cleaned, Syncing::EverySecond, now), Wish::Soon);
+        let mut wishes = Vec::new();
+        for (epoch, syncs) in [(1, false), (2, false), (3, true)] {
+            series.push(epoch, epoch, cleaned, now);
+            if syncs {
+                series.note_synced_end();
+            }
+            series.note_release_wish(cleaned);
+            wishes.push(series.wish(cleaned, Syncing::EverySecond, now));
+        }
+        assert_eq!(wishes, [Wish::Now, Wish::Now, Wish::Never]);
     }
 
     #[test]

@@ -184,8 +184,7 @@ impl Log {
     /// Ends the open turn. The caller has appended every change of memory so far, and `clock` is the greatest version issued.
     pub fn end_turn(&mut self, clock: Version, now: Monotonic) {
         let oldest = self.open_series().map_or(self.point().oldest, |series| series.confirmed().oldest);
-        let retires = oldest > self.mark.oldest;
-        if self.turn_bytes == 0 && !retires {
+        if self.turn_bytes == 0 && oldest <= self.mark.oldest {
             return;
         }
         let new_bytes = self.new_bytes();
@@ -200,7 +199,7 @@ impl Log {
         }
         self.set_mark(now);
         // In a series of epochs, the end of the epoch triggers the sync.
-        if retires || (new_bytes > 0 && self.options.syncing == Syncing::Always && !self.has_open_series()) {
+        if new_bytes > 0 && self.options.syncing == Syncing::Always && !self.has_open_series() {
             self.sync_own();
         }
     }
@@ -549,8 +548,10 @@ impl Log {
         }
         let point = self.point();
         self.append_epoch(epoch, now);
-        self.series.get_or_insert_with(|| Series::new(point)).push(epoch.number, self.mark.serial, point, now);
+        let series = self.series.get_or_insert_with(|| Series::new(point));
+        series.push(epoch.number, self.mark.serial, point, now);
         if syncs {
+            series.note_synced_end();
             self.sync_own();
         }
     }
@@ -587,8 +588,12 @@ impl Log {
 
     /// When this log wants the epoch to end; `None` if it has no series.
     pub(crate) fn epoch_wish(&mut self, now: Monotonic) -> Option<Wish> {
-        let (point, syncing) = (self.point(), self.options.syncing);
-        self.series.as_mut().map(|series| series.wish(point, syncing, now))
+        let (point, syncing, forces_release) = (self.point(), self.options.syncing, self.forces_release());
+        let series = self.series.as_mut()?;
+        if forces_release {
+            series.note_release_wish(point);
+        }
+        Some(series.wish(point, syncing, now))
     }
 
     /// Whether the log is in a series, and has not changed since its last epoch.
@@ -655,7 +660,8 @@ impl Log {
             self.is_sealing &= !seals;
             self.set_mark(now);
         }
-        if self.turn_bytes == 0 && (seals || self.is_sealing || self.tail.durable().released < self.mark.released) {
+        let releases = self.tail.durable().released < self.mark.oldest && self.forces_release();
+        if self.turn_bytes == 0 && (seals || self.is_sealing || releases) {
             self.sync_own();
         }
     }
@@ -798,6 +804,14 @@ impl Log {
     /// Whether recovery would still read a file that is cleaned.
     fn is_releasing(&self) -> bool {
         self.tail.durable().released < self.swept
+    }
+
+    /// Whether the cleaned files cannot wait for the usual syncs.
+    fn forces_release(&self) -> bool {
+        let released = self.tail.durable().released;
+        self.is_releasing()
+            && (released < self.sweeps_below
+                || self.swept - released > self.pace.unreleased_count_max(self.closed_bytes, &self.options))
     }
 
     fn reusable_count(&self) -> usize {

@@ -70,6 +70,22 @@ fn churn(store: &mut Store, keys_count: u64, writes_count: usize) -> u64 {
     peak_bytes
 }
 
+/// Symptom: a busy node with `everysec` synced ten times for each file of its log. Cause: each cleaned file was released at once.
+/// Cure: cleaned files wait for the syncs that end a file, while the log has room.
+#[test]
+fn cleaning_adds_no_syncs_to_a_log_with_room() {
+    let mut store = Store::small(Syncing::EverySecond);
+    churn(&mut store, 1000, 5000);
+    let before = store.log.status();
+    let peak_bytes = churn(&mut store, 1000, 5000);
+    let after = store.log.status();
+    let (files_count, syncs_count) =
+        (after.cleaned_files_count - before.cleaned_files_count, after.syncs_count - before.syncs_count);
+    assert!(files_count > 150 && syncs_count < files_count * 5 / 4, "{syncs_count} syncs for {files_count} files");
+    assert!(peak_bytes < store.live_bytes() * 5 / 2, "{peak_bytes}");
+    store.assert_durable();
+}
+
 #[test]
 fn a_log_stays_within_its_bound_and_says_when_the_items_do_not_fit() {
     let mut options = small_options(ORIGIN, Syncing::Always, 1);
