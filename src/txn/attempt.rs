@@ -50,7 +50,21 @@ struct Order {
     commands: Batch,
 }
 
-/// The result of one pass over the keys.
+/// One pass over the keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    First,
+    /// The job keeps the replies of the first pass, so this one reads nothing.
+    Again,
+}
+
+impl Pass {
+    fn reads(self, look: &Look) -> Batch {
+        if self == Self::First { look.commands.clone() } else { Batch::default() }
+    }
+}
+
+/// The result of a pass.
 #[derive(Default)]
 struct Locked {
     /// The replies of the keys that were locked.
@@ -67,7 +81,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Locks the keys whose coordinators support locks. Returns each key's reply to its reads.
     pub(super) async fn hold(&mut self, looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
-        let Locked { replies, is_late } = self.lock(&looks, |look| look.commands.clone()).await?;
+        let Locked { replies, is_late } = self.lock(&looks, Pass::First).await?;
         if is_late && !self.lock_again(&looks).await? {
             return Err(AGAIN);
         }
@@ -81,29 +95,31 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         if !self.release(|_| true).await {
             return Ok(false);
         }
-        let Locked { is_late, .. } = self.lock(looks, |_| Batch::default()).await?;
+        let Locked { is_late, .. } = self.lock(looks, Pass::Again).await?;
         Ok(!is_late && self.held == versions)
     }
 
-    async fn lock(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+    async fn lock(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
         if looks.len() > 1 {
-            let locked = self.lock_free_keys(looks, reads).await?;
+            let locked = self.lock_free_keys(looks, pass).await?;
             if locked.replies.len() == looks.len() {
                 return Ok(locked);
             }
             drop(locked);
-            self.nodes.discard_replies();
+            if pass == Pass::First {
+                self.nodes.discard_replies();
+            }
             self.release(|_| true).await;
         }
-        self.lock_ascending(looks, reads).await
+        self.lock_ascending(looks, pass).await
     }
 
     /// Takes the locks that are free, in one round trip.
-    async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+    async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
         let (began_ms, life_ms) = (self.nodes.elapsed_ms(), life_ms(looks.len()));
         let order = |(key, look): (&&KeyName, &Look)| {
             let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
-            Order { key: (*key).clone(), claim, commands: reads(look) }
+            Order { key: (*key).clone(), claim, commands: pass.reads(look) }
         };
         let (mut replies, mut failure) = (BTreeMap::new(), None);
         for (key, reply) in looks.keys().zip(self.send_all(looks.iter().map(order).collect()).await) {
@@ -122,14 +138,14 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     }
 
     /// Waits for one lock after the other.
-    async fn lock_ascending(&mut self, looks: &BTreeMap<&KeyName, Look>, reads: fn(&Look) -> Batch) -> Result<Locked, Failure> {
+    async fn lock_ascending(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
         let (mut locked, mut since_ms, life_ms) = (Locked::default(), None, life_ms(looks.len()));
         for (&key, look) in looks {
             if locked.is_late && self.nodes.elapsed_ms() > TIMEOUT_MS {
                 return Err(AGAIN);
             }
             let claim = Claim::Hold { life_ms, room_bytes: look.room_bytes as u32 };
-            let reply = match self.send(key, claim, reads(look)).await {
+            let reply = match self.send(key, claim, pass.reads(look)).await {
                 Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
                 reply => reply,
             }?;
@@ -265,6 +281,8 @@ mod tests {
         written_at: Option<u64>,
         /// Other jobs hold the locks, so only a request that waits gets one.
         is_busy: bool,
+        /// The number of rounds before the last call of `discard_replies`.
+        discarded_count: u64,
     }
 
     impl Nodes for SlowReads {
@@ -292,6 +310,10 @@ mod tests {
         fn elapsed_ms(&self) -> u64 {
             self.now_ms
         }
+
+        fn discard_replies(&mut self) {
+            self.discarded_count = self.rounds_count;
+        }
     }
 
     /// The answers to the reads of two keys, if both are locked afterwards.
@@ -302,6 +324,7 @@ mod tests {
         let mut attempt = Attempt::new(&mut nodes, Job::new(registry, &batch, None));
         let replies = block_on(attempt.hold(keys.iter().map(look).collect()))?;
         assert!(keys.iter().all(|key| attempt.holds(key)));
+        assert_eq!(nodes.discarded_count, u64::from(nodes.is_busy), "the kept replies must keep their room");
         Ok(replies.into_values().flat_map(|reply| reply.answers).collect())
     }
 
