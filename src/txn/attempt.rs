@@ -54,14 +54,8 @@ struct Order {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     First,
-    /// The job keeps the replies of the first pass, so this one reads nothing.
+    /// The job keeps the replies of the first pass, which has taken the reads out of the looks.
     Again,
-}
-
-impl Pass {
-    fn reads(self, look: &Look) -> Batch {
-        if self == Self::First { look.commands.clone() } else { Batch::default() }
-    }
 }
 
 /// The result of a pass.
@@ -80,9 +74,9 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     }
 
     /// Locks the keys whose coordinators support locks. Returns each key's reply to its reads.
-    pub(super) async fn hold(&mut self, looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
-        let Locked { replies, is_late } = self.lock(&looks, Pass::First).await?;
-        if is_late && !self.lock_again(&looks).await? {
+    pub(super) async fn hold(&mut self, mut looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
+        let Locked { replies, is_late } = self.lock(&mut looks, Pass::First).await?;
+        if is_late && !self.lock_again(&mut looks).await? {
             return Err(AGAIN);
         }
         Ok(replies)
@@ -90,7 +84,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Replaces old locks by new ones, and returns whether the replies to their reads still hold. Long replies would be as late in
     /// every attempt. The old locks are released first, so that no command waits for two lifetimes.
-    async fn lock_again(&mut self, looks: &BTreeMap<&KeyName, Look>) -> Result<bool, Failure> {
+    async fn lock_again(&mut self, looks: &mut BTreeMap<&KeyName, Look>) -> Result<bool, Failure> {
         let versions = self.held.clone();
         if !self.release(|_| true).await {
             return Ok(false);
@@ -99,10 +93,12 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         Ok(!is_late && self.held == versions)
     }
 
-    async fn lock(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
+    /// Locks all keys, and leaves their looks without reads.
+    async fn lock(&mut self, looks: &mut BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
         if looks.len() > 1 {
-            let locked = self.lock_free_keys(looks, pass).await?;
+            let locked = self.lock_free_keys(looks).await?;
             if locked.replies.len() == looks.len() {
+                looks.values_mut().for_each(|look| look.commands = Batch::default());
                 return Ok(locked);
             }
             drop(locked);
@@ -111,15 +107,15 @@ impl<'a, N: Nodes> Attempt<'a, N> {
             }
             self.release(|_| true).await;
         }
-        self.lock_ascending(looks, pass).await
+        self.lock_ascending(looks).await
     }
 
     /// Takes the locks that are free, in one round trip.
-    async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
+    async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>) -> Result<Locked, Failure> {
         let (began_ms, life_ms) = (self.nodes.elapsed_ms(), life_ms(looks.len()));
         let order = |(key, look): (&&KeyName, &Look)| {
             let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
-            Order { key: (*key).clone(), claim, commands: pass.reads(look) }
+            Order { key: (*key).clone(), claim, commands: look.commands.clone() }
         };
         let (mut replies, mut failure) = (BTreeMap::new(), None);
         for (key, reply) in looks.keys().zip(self.send_all(looks.iter().map(order).collect()).await) {
@@ -138,14 +134,14 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     }
 
     /// Waits for one lock after the other.
-    async fn lock_ascending(&mut self, looks: &BTreeMap<&KeyName, Look>, pass: Pass) -> Result<Locked, Failure> {
+    async fn lock_ascending(&mut self, looks: &mut BTreeMap<&KeyName, Look>) -> Result<Locked, Failure> {
         let (mut locked, mut since_ms, life_ms) = (Locked::default(), None, life_ms(looks.len()));
         for (&key, look) in looks {
             if locked.is_late && self.nodes.elapsed_ms() > TIMEOUT_MS {
                 return Err(AGAIN);
             }
             let claim = Claim::Hold { life_ms, room_bytes: look.room_bytes as u32 };
-            let reply = match self.send(key, claim, pass.reads(look)).await {
+            let reply = match self.send(key, claim, std::mem::take(&mut look.commands)).await {
                 Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
                 reply => reply,
             }?;
