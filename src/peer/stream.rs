@@ -266,20 +266,19 @@ impl Large {
     /// # Errors
     /// As `lease`.
     #[cold]
-    fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited) -> Result<Self, usize> {
+    fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited, overdraft: Overdraft) -> Result<Self, usize> {
         let bytes = awaited.bytes + arena.segment_bytes();
-        let is_last_resort = awaited.overdraft == Some(Overdraft::LastResort);
-        let has_room = match is_last_resort {
-            false => arena.fits_overdraft(awaited.bytes, arena.limit_bytes() / limits::LINK_OVERDRAFT_PART),
-            true if awaited.may_drop => head.is_replayed() && arena.fits_overdraft(bytes, arena.replay_overdraft_bytes()),
-            true => arena.excess_bytes() < arena.limit_bytes() / limits::RESPONSE_OVERDRAFT_PART,
+        let has_room = match overdraft {
+            Overdraft::UntilEvicted => arena.fits_overdraft(awaited.bytes, arena.limit_bytes() / limits::LINK_OVERDRAFT_PART),
+            Overdraft::LastResort if awaited.may_drop => {
+                head.is_replayed() && arena.fits_overdraft(bytes, arena.replay_overdraft_bytes())
+            }
+            Overdraft::LastResort => arena.excess_bytes() < arena.limit_bytes() / limits::RESPONSE_OVERDRAFT_PART,
         };
         if !has_room {
             return Err(awaited.bytes);
         }
-        let mut large = arena.with_credit(bytes, || Self::lease(arena, head, meta))?;
-        large.body.is_overdraft = is_last_resort;
-        Ok(large)
+        arena.with_credit(bytes, || Self::lease(arena, head, meta))
     }
 }
 
@@ -391,12 +390,17 @@ impl Decoder {
     fn lease(&mut self, arena: &Arc<Arena>, head: Head, meta: &[u8], may_drop: bool) -> Option<Large> {
         let awaited = self.awaited.take();
         let leased = match awaited {
-            Some(awaited @ Awaited { overdraft: Some(_), .. }) => Large::overdraw(arena, head, meta, awaited),
+            Some(awaited @ Awaited { overdraft: Some(overdraft), .. }) => {
+                let leased = Large::overdraw(arena, head, meta, awaited, overdraft);
+                if overdraft == Overdraft::LastResort {
+                    let mut large = leased.ok()?;
+                    large.body.is_overdraft = true;
+                    return Some(large);
+                }
+                leased
+            }
             _ => Large::lease(arena, head, meta),
         };
-        if awaited.is_some_and(|awaited| awaited.overdraft == Some(Overdraft::LastResort)) {
-            return leased.ok();
-        }
         match leased {
             Ok(large) => {
                 // Each retry has renewed the whole request, so the cores would evict as much again.
