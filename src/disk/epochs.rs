@@ -99,15 +99,13 @@ impl Series {
         self.confirmed
     }
 
-    /// Records that an epoch has ended with the mark `serial`.
-    pub fn push(&mut self, epoch: u64, serial: u64, point: Point, at: Monotonic) {
+    /// Records that an epoch has ended with the mark `serial`, and whether all logs sync it.
+    pub fn push(&mut self, epoch: u64, serial: u64, point: Point, is_synced: bool, at: Monotonic) {
         self.pending.push_back(Ended { epoch, serial, point, at });
         (self.changed_since, self.is_awaited) = (None, false);
-    }
-
-    /// Records that all logs sync the epoch that has just ended.
-    pub fn note_synced_end(&mut self) {
-        self.synced_oldest = self.last_point().oldest;
+        if is_synced {
+            self.synced_oldest = point.oldest;
+        }
     }
 
     /// Returns the epoch up to which this log is durable, given that the mark `serial` is. That may be an epoch that it has skipped.
@@ -299,10 +297,7 @@ mod tests {
         assert_eq!(series.wish(cleaned, Syncing::EverySecond, now), Wish::Soon);
         let mut wishes = Vec::new();
         for (epoch, syncs) in [(1, false), (2, false), (3, true)] {
-            series.push(epoch, epoch, cleaned, now);
-            if syncs {
-                series.note_synced_end();
-            }
+            series.push(epoch, epoch, cleaned, syncs, now);
             series.note_release_wish(cleaned);
             wishes.push(series.wish(cleaned, Syncing::EverySecond, now));
         }

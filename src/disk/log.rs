@@ -549,9 +549,8 @@ impl Log {
         let point = self.point();
         self.append_epoch(epoch, now);
         let series = self.series.get_or_insert_with(|| Series::new(point));
-        series.push(epoch.number, self.mark.serial, point, now);
+        series.push(epoch.number, self.mark.serial, point, syncs, now);
         if syncs {
-            series.note_synced_end();
             self.sync_own();
         }
     }
@@ -588,12 +587,12 @@ impl Log {
 
     /// When this log wants the epoch to end; `None` if it has no series.
     pub(crate) fn epoch_wish(&mut self, now: Monotonic) -> Option<Wish> {
-        let (point, syncing, forces_release) = (self.point(), self.options.syncing, self.forces_release());
+        let (point, forces_release) = (self.point(), self.series.is_some() && self.forces_release());
         let series = self.series.as_mut()?;
         if forces_release {
             series.note_release_wish(point);
         }
-        Some(series.wish(point, syncing, now))
+        Some(series.wish(point, self.options.syncing, now))
     }
 
     /// Whether the log is in a series, and has not changed since its last epoch.
