@@ -13,10 +13,6 @@ use crate::flash::FlashFile;
 
 const KEYS_COUNT: usize = 100;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// Sends a command for each `KEY`, until most of a round's crossings have borrowed an engine. A busy machine may take some rounds.
 fn expect_borrowing(server: &Node, client: &mut Redis, command: &str, reply: &str) {
     let mut observer = server.connect();
@@ -31,7 +27,7 @@ fn expect_borrowing(server: &Node, client: &mut Redis, command: &str, reply: &st
 }
 
 fn expect_usual_commands_to_borrow(server: &Node) {
-    let mut client = connect(server);
+    let mut client = server.redis();
     for database in 0..2 {
         assert_eq!(client.ask(&format!("SELECT {database}")), "OK");
         expect_borrowing(server, &mut client, "SET sKEY v", "OK");
@@ -58,7 +54,7 @@ fn engines_are_borrowed_beside_clients_that_wait_track_and_listen() {
     let server = start(&["--redis_config", "notify-keyspace-events=Eh"]);
     let queues: String = (0..40).map(|queue| format!(" q{queue}")).collect();
     let mut waiter = Redis::waiting(&server.address().to_string(), &format!("BLPOP{queues} 0"));
-    let [mut tracker, mut listener, mut writer] = [(); 3].map(|()| connect(&server));
+    let [mut tracker, mut listener, mut writer] = [(); 3].map(|()| server.redis());
     assert_eq!(tracker.ask("CLIENT TRACKING ON; GET s1"), "OK; nil");
     expect_usual_commands_to_borrow(&server);
     assert_eq!(listener.ask("SUBSCRIBE __keyevent@0__:hset"), "subscribe __keyevent@0__:hset 1");
@@ -76,7 +72,7 @@ fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
     let source = MockUpstream::start();
     let server = start(&["--upstream", &source.option("u:/write=through")]);
     expect_usual_commands_to_borrow(&server);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     for key in 0..KEYS_COUNT {
         assert_eq!(
             client.ask(&format!("SET u:a{key} 1; MULTI; SET s{key} v; SET u:b{key} 2; EXEC")),
@@ -92,7 +88,7 @@ fn engines_are_borrowed_beside_an_upstream_that_takes_writes() {
 fn only_the_misses_of_keys_with_an_upstream_go_to_their_core() {
     let source = MockUpstream::start();
     let server = start(&["--upstream", &source.option("u:")]);
-    let (mut client, mut memcached, mut observer) = (connect(&server), server.connect(), server.connect());
+    let (mut client, mut memcached, mut observer) = (server.redis(), server.connect(), server.connect());
     let each = |form: &str| (0..KEYS_COUNT).map(|key| form.replace("KEY", &key.to_string())).collect::<Vec<_>>().join("; ");
     for (database, name) in [(0, "sKEY"), (0, "uKEY"), (1, "u:KEY")] {
         let before = total(&mut observer, "read_directly");
@@ -119,7 +115,7 @@ fn only_the_misses_of_keys_with_an_upstream_go_to_their_core() {
 fn engines_are_borrowed_for_a_transaction_beside_cold_values() {
     let file = FlashFile::new();
     let server = file.start_cold(&["--cores", "4"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     (0..KEYS_COUNT).for_each(|key| assert_eq!(client.ask(&format!("SET cold{key} v; EXISTS cold{key}")), "OK; 1"));
     expect_borrowing(
         &server,
@@ -137,7 +133,7 @@ fn engines_are_borrowed_for_a_transaction_beside_cold_values() {
 #[test]
 fn plain_requests_find_the_keys_of_their_own_database() {
     let server = start(&["--database", "2=together"]);
-    let (mut client, mut observer) = (connect(&server), server.connect());
+    let (mut client, mut observer) = (server.redis(), server.connect());
     for tag in ["", "{tag}", "{KEY}"] {
         let names: Vec<_> = (0..40).map(|key| format!("{}k{key}", tag.replace("KEY", &key.to_string()))).collect();
         let each = |form: &str| names.iter().map(|name| form.replace("KEY", name)).collect::<Vec<_>>().join("; ");
@@ -159,7 +155,7 @@ fn plain_requests_find_the_keys_of_their_own_database() {
 #[test]
 fn an_open_script_after_a_watch_reaches_all_keys_of_a_database_on_one_core() {
     let server = start(&["--database", "2=together"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let script = "for\ti=1,20\tdo\tredis.call('incr','k'..i)end";
     for round in 1..=16 {
         let replies = client.ask(&format!("SELECT 0; WATCH w{round}; SELECT 2; MULTI; EVAL {script} 0; EXEC"));
@@ -172,7 +168,7 @@ fn an_open_script_after_a_watch_reaches_all_keys_of_a_database_on_one_core() {
 #[test]
 fn a_class_of_events_leaves_other_writes_on_their_path() {
     let server = start(&["--redis_config", "notify-keyspace-events=Ex"]);
-    let (mut client, mut listener, mut observer) = (connect(&server), connect(&server), server.connect());
+    let (mut client, mut listener, mut observer) = (server.redis(), server.redis(), server.connect());
     listener.ask("PSUBSCRIBE __key*");
     assert!(client.ask("MULTI; SET a 1; SET b 1; SET c 1; SET d 1; SET e 1; EXEC").ends_with("; OK OK OK OK OK"));
     until(|| total(&mut observer, "sets") == 5);
@@ -191,7 +187,7 @@ fn a_class_of_events_leaves_other_writes_on_their_path() {
 fn a_transaction_runs_on_the_cores_with_a_log_and_without_eviction() {
     let site = Site::new();
     let run = site.start("--cores 8 --durability everysec --disable_evictions");
-    let (mut client, mut observer) = (connect(&run.server), run.server.connect());
+    let (mut client, mut observer) = (run.server.redis(), run.server.connect());
     // The cores count only the sets that they execute. A slow disk may send a transaction to the thread.
     until(|| {
         let before = total(&mut observer, "sets");
@@ -204,7 +200,7 @@ fn a_transaction_runs_on_the_cores_with_a_log_and_without_eviction() {
 #[ignore = "slow"]
 fn transactions_that_fill_a_node_are_stored_whole_or_not_at_all() {
     let server = start(&["--memory_size", "16", "--disable_evictions"]);
-    let (mut client, value) = (connect(&server), "v".repeat(3000));
+    let (mut client, value) = (server.redis(), "v".repeat(3000));
     let mut store = |round: usize| {
         let sets: String = (0..8).map(|key| format!("SET {round}:{key} {value}; ")).collect();
         client.ask(&format!("MULTI; {sets}EXEC")).ends_with(&format!("; {}", ["OK"; 8].join(" ")))

@@ -10,10 +10,6 @@ use support::wait::until;
 
 use super::folder::Site;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 fn written_bytes(server: &Node) -> usize {
     let figures = std::fs::read_to_string(format!("/proc/{}/io", server.pid())).unwrap();
     figures.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
@@ -38,7 +34,7 @@ fn a_collection_that_is_filled_in_batches_is_logged_about_once() {
         until(|| client.ask(&format!("SELECT {}; EXISTS x", u8::from(count.ends_with("ordered")))) == "OK; 0");
     };
     let run = site.start(options);
-    let (mut client, mut counts) = (connect(&run.server), Vec::new());
+    let (mut client, mut counts) = (run.server.redis(), Vec::new());
     for (front, score, count) in writes {
         select(&mut client, count);
         let before = written_bytes(&run.server);
@@ -55,7 +51,7 @@ fn a_collection_that_is_filled_in_batches_is_logged_about_once() {
     assert_eq!(counts, ["12000", "12000", "12000", "6000", "12000"]);
     drop(run);
     let run = site.start(options);
-    let mut client = connect(&run.server);
+    let mut client = run.server.redis();
     for ((_, _, count), before) in writes.into_iter().zip(counts) {
         select(&mut client, count);
         assert_eq!(client.ask(count), before);
@@ -101,7 +97,7 @@ impl Counters {
 fn fields_far_apart_are_logged_alone() {
     let (site, mut counters) = (Site::new(), Counters::new());
     let run = site.start("--durability always");
-    let mut client = connect(&run.server);
+    let mut client = run.server.redis();
     counters.raise(&mut client, 50);
     let before = written_bytes(&run.server);
     counters.raise(&mut client, 150);
@@ -109,7 +105,7 @@ fn fields_far_apart_are_logged_alone() {
     assert!(command_bytes < 200_000, "{command_bytes} bytes for a command");
     drop(run);
     let run = site.start("--durability always");
-    counters.check(&mut connect(&run.server));
+    counters.check(&mut run.server.redis());
 }
 
 #[test]
@@ -119,10 +115,10 @@ fn fields_far_apart_reach_their_replica() {
     let options = ["--cores", "2", "--redundancy", "2", "--failure_timeout", "2000", "--ringnode", &members];
     let mut servers = Vec::from(ports.map(|port| Node::spawn(command(port, &options), port)));
     until(|| servers.iter().all(|server| server.connect().stat("handoff wait 1", "settled") == "yes"));
-    let (mut client, mut counters) = (connect(&servers[0]), Counters::new());
+    let (mut client, mut counters) = (servers[0].redis(), Counters::new());
     counters.raise(&mut client, 200);
     drop(servers.remove(usize::from(client.ask("JOB HOME k").contains(&format!(":{} ", ports[1])))));
-    let mut client = connect(&servers[0]);
+    let mut client = servers[0].redis();
     until(|| client.ask("EXISTS k") == "1");
     counters.check(&mut client);
 }

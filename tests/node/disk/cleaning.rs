@@ -5,14 +5,10 @@ use std::time::Instant;
 use support::random::Random;
 use support::redis::Redis;
 
-use super::folder::{Run, Site};
+use super::folder::Site;
 
 const OPTIONS: &str = "--cores 4 -m 64 --durability everysec";
 const KEYS_COUNT: usize = 44_000;
-
-fn connect(run: &Run) -> Redis {
-    Redis::connect(&run.server.address().to_string())
-}
 
 /// Writes these keys in pipelines, each with the number of its round.
 fn write(client: &mut Redis, keys: &[usize], round: usize) {
@@ -30,7 +26,7 @@ fn write(client: &mut Redis, keys: &[usize], round: usize) {
 fn cleaned_files_share_their_syncs() {
     let site = Site::new();
     let run = site.start(OPTIONS);
-    let (mut client, mut random) = (connect(&run), Random(5));
+    let (mut client, mut random) = (run.server.redis(), Random(5));
     let mut rounds = vec![0; KEYS_COUNT];
     let mut overwrite = |round: usize| {
         let keys: Vec<_> = (0..KEYS_COUNT).filter(|_| round == 0 || random.one_in(2)).collect();
@@ -47,7 +43,7 @@ fn cleaned_files_share_their_syncs() {
     assert_eq!(client.ask("WAITAOF 1 0 0"), "1 0");
     drop(run);
     let run = site.start(OPTIONS);
-    let mut client = connect(&run);
+    let mut client = run.server.redis();
     for (key, round) in rounds.into_iter().enumerate().step_by(7) {
         assert_eq!(client.ask(&format!("GET key{key}")).parse(), Ok(round), "key{key}");
     }

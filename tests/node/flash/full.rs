@@ -12,7 +12,7 @@ use support::process::RunToEnd;
 use support::redis::Redis;
 use support::wait::until;
 
-use super::{FlashFile, connect, pipeline};
+use super::{FlashFile, pipeline};
 
 /// Their values take 24 MB.
 const KEYS: Range<usize> = 0..1500;
@@ -37,7 +37,7 @@ impl FlashNode {
 
     fn filled(options: &str) -> Self {
         let node = Self::start(options);
-        assert_eq!(fill(&mut connect(&node.server), KEYS, ""), None);
+        assert_eq!(fill(&mut node.server.redis(), KEYS, ""), None);
         node
     }
 
@@ -51,7 +51,7 @@ impl FlashNode {
 
     /// The number of keys that have their value. The others must be absent.
     fn whole_count(&self) -> usize {
-        let mut client = connect(&self.server);
+        let mut client = self.server.redis();
         let found = KEYS.map(|key| (key, client.ask(&format!("GET k{key}")))).filter(|(_, found)| found != "nil");
         found.inspect(|(key, found)| assert!(*found == value(*key), "k{key}: {found:.80}")).count()
     }
@@ -78,10 +78,10 @@ fn answers_of_a_hung_disk(node: &FlashNode) -> [String; 3] {
     until(|| node.count("pending_io") == 0);
     node.switch("flash-hang", true);
     let commands = ["GET k1", "GETDEL k2", "WATCH nothing; MULTI; GET k3; GET k4; EXEC"];
-    let mut waiting = commands.map(|_| connect(&node.server));
+    let mut waiting = commands.map(|_| node.server.redis());
     waiting.iter_mut().zip(commands).for_each(|(client, commands)| client.send(commands));
     until(|| node.folder.join("flash-hanging").exists());
-    let hot = connect(&node.server).ask("INCR a; INCR b; INCR c; MULTI; INCR a; INCR b; INCR c; EXEC");
+    let hot = node.server.redis().ask("INCR a; INCR b; INCR c; MULTI; INCR a; INCR b; INCR c; EXEC");
     assert_eq!(hot, "1; 1; 1; OK; QUEUED; QUEUED; QUEUED; 2 2 2");
     assert_eq!(node.count("evictions_disk_slow"), 0, "the hot keys have waited for the timeout");
     (0..4).for_each(|_| _ = waiting[2].answer());
@@ -111,7 +111,7 @@ fn a_hung_disk_gives_a_store_errors_and_loses_nothing() {
 #[ignore = "slow"]
 fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
     let node = FlashNode::filled("-M");
-    let mut client = connect(&node.server);
+    let mut client = node.server.redis();
     node.switch("flash-fail", true);
     let refusal = fill(&mut client, KEYS.end..2 * KEYS.end, "").unwrap();
     assert!(refusal.contains("the disk of --flash fails"), "{refusal}");
@@ -125,7 +125,7 @@ fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
 #[test]
 fn kept_values_are_spilled_for_a_long_value() {
     let node = FlashNode::filled("--database 0=keep -I 8m");
-    assert_eq!(connect(&node.server).call(&["SET", "long", &"x".repeat(7 << 20)]), "OK");
+    assert_eq!(node.server.redis().call(&["SET", "long", &"x".repeat(7 << 20)]), "OK");
     assert_eq!(node.whole_count(), KEYS.end);
 }
 
@@ -133,7 +133,7 @@ fn kept_values_are_spilled_for_a_long_value() {
 #[ignore = "slow"]
 fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
     let node = FlashNode::filled("");
-    let mut client = connect(&node.server);
+    let mut client = node.server.redis();
     assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-lru"), "OK");
     assert_eq!(fill(&mut client, KEYS.end..2 * KEYS.end, " EX 1000"), None);
     assert_eq!(client.ask("DBSIZE"), (2 * KEYS.end).to_string());
@@ -177,7 +177,7 @@ fn an_export_names_a_damaged_value_and_skips_it_on_request() {
 #[ignore = "slow"]
 fn a_store_of_long_values_nears_its_stated_limit_before_it_refuses_a_write() {
     let node = FlashNode::start("-m 32 --database 0=keep --max_item_size 2m");
-    let (mut client, value) = (connect(&node.server), "x".repeat(1_100_000));
+    let (mut client, value) = (node.server.redis(), "x".repeat(1_100_000));
     let stored_count = (0..).take_while(|key| client.call(&["SET", &format!("k{key}"), &value]) == "OK").count();
     let (kept_bytes, limit_bytes) = (node.count("kept_bytes"), node.count("kept_limit_bytes"));
     assert!(
@@ -192,7 +192,7 @@ fn a_store_of_long_values_nears_its_stated_limit_before_it_refuses_a_write() {
 fn an_mget_of_long_cold_values_reads_only_as_far_as_its_client() {
     for cores in [1, 3] {
         let node = FlashNode::start(&format!("-m 32 --database 0=keep --cores {cores}"));
-        let (mut client, value) = (connect(&node.server), "x".repeat(500_000));
+        let (mut client, value) = (node.server.redis(), "x".repeat(500_000));
         (0..110).for_each(|key| assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), "OK"));
         let (before, keys) = (node.count("hits"), pipeline(0..50, |key| format!("k{key}")).replace(';', ""));
         client.send(&format!("MGET {keys} {keys} {keys} {keys}"));
@@ -208,7 +208,7 @@ fn an_mget_of_long_cold_values_reads_only_as_far_as_its_client() {
 #[ignore = "slow"]
 fn a_request_on_several_cores_copies_no_more_cold_values_than_a_reply_may_have() {
     let node = FlashNode::start("-m 32 --database 0=keep --flash_compression lz4");
-    let (mut client, value) = (connect(&node.server), "x".repeat(500_000));
+    let (mut client, value) = (node.server.redis(), "x".repeat(500_000));
     (0..400).for_each(|key| assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), "OK"));
     let script = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('APPEND', key, 'y') end return n";
     let mut append = |count: usize| {

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use support::node::{self, Node};
 use support::ports::free_port;
-use support::redis::Redis;
 
 /// The environment variable with which a test build spills all values before each command.
 pub const SPILL_AT_ONCE: &str = "PBCACHE_SPILL_AT_ONCE";
@@ -54,10 +53,6 @@ impl Drop for FlashFile {
 
 const SIZE_MB: u64 = 96;
 
-fn connect(node: &Node) -> Redis {
-    Redis::connect(&node.address().to_string())
-}
-
 /// A command for each number, as one pipeline.
 fn pipeline(numbers: std::ops::Range<usize>, command: impl Fn(usize) -> String) -> String {
     numbers.map(command).collect::<Vec<_>>().join("; ")
@@ -70,7 +65,7 @@ fn more_values_than_fit_in_memory_are_all_kept() {
     for io in ["auto", "epoll"] {
         let file = FlashFile::new();
         let node = Node::start(&["--cores", "2", "-m", "16", "-M", "--io", io, "--flash", &file.option()]);
-        let mut client = connect(&node);
+        let mut client = node.redis();
         let batches = || (0..120).map(|batch| batch * 50..batch * 50 + 50);
         for numbers in batches() {
             assert_eq!(client.ask(&pipeline(numbers, |n| format!("SET k{n} {}", value(n)))), ["OK"; 50].join("; "), "{io}");
@@ -88,7 +83,7 @@ fn pipelines_and_transactions_on_cold_values_keep_their_order() {
         let file = FlashFile::new();
         let node = file.start_cold(&["--cores", cores]);
         let run = |own: usize| {
-            let mut client = connect(&node);
+            let mut client = node.redis();
             for round in 1..=3 {
                 let commands = pipeline(0..20, |n| format!("HINCRBY h{n} f{own} 1; HGET h{n} f{own}"));
                 assert_eq!(client.ask(&commands), pipeline(0..40, |_| round.to_string()));
@@ -100,7 +95,7 @@ fn pipelines_and_transactions_on_cold_values_keep_their_order() {
             }
         };
         std::thread::scope(|scope| (0..4).for_each(|own| _ = scope.spawn(move || run(own))));
-        assert_eq!(connect(&node).ask("MGET a b c d"), "24 24 24 24");
+        assert_eq!(node.redis().ask("MGET a b c d"), "24 24 24 24");
     }
 }
 
@@ -110,7 +105,7 @@ fn an_unreadable_kept_value_is_an_error_and_never_an_absent_key() {
     for cores in ["1", "4"] {
         let file = FlashFile::new();
         let node = file.start_cold(&["--cores", cores, "--database", "0=keep"]);
-        let mut client = connect(&node);
+        let mut client = node.redis();
         client.ask(&pipeline(0..8, |n| format!("SET k{n} value")));
         // A command on each core spills that core's values.
         client.ask(&pipeline(0..8, |n| format!("EXPIRE k{n} 1000; PERSIST k{n}")));
@@ -148,7 +143,7 @@ fn an_unreadable_kept_value_is_an_error_and_never_an_absent_key() {
 fn a_transaction_changes_expiries_without_reading_the_values() {
     let file = FlashFile::new();
     let node = file.start_cold(&["--cores", "4", "--database", "0=keep"]);
-    let mut client = connect(&node);
+    let mut client = node.redis();
     client.ask(&pipeline(0..40, |n| format!("SET k{n} value{n} EXAT 4000000000")));
     client.ask(&pipeline(0..40, |n| format!("EXISTS k{n}")));
     let reads = || node.connect().stat("flash", "reads");

@@ -10,10 +10,6 @@ use support::process::RunToEnd;
 use support::redis::Redis;
 use support::wait::until;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// Runs commands for each of these numbers, which replace `#`; `@` is a value of so many bytes. Returns how many are refused with OOM.
 /// Few are under way at once: values in flight take memory that no eviction frees.
 fn write(client: &mut Redis, commands: &str, numbers: Range<usize>, value_bytes: usize) -> usize {
@@ -30,7 +26,7 @@ fn count(client: &mut Redis, pattern: &str) -> usize {
 #[ignore = "slow"]
 fn noeviction_refuses_writes_until_another_policy_is_set() {
     let server = Node::start(&["--cores", "2", "--memory_size", "16"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask("CONFIG SET maxmemory-policy noeviction"), "OK");
     let refused = write(&mut client, "SET k# @", 0..5000, 4000);
     assert!(refused > 0);
@@ -51,7 +47,7 @@ fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
     for cores in ["1", "3"] {
         let options = ["--cores", cores, "--memory_size", "16", "--redis_config", "maxmemory-policy=volatile-lru"];
         let server = Node::start(&options);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         // Both kinds lie in the same segments.
         assert_eq!(write(&mut client, "SET lasting# @; SET a# @; EXPIRE a# 1000", 0..1200, 3000), 0);
         assert_eq!(write(&mut client, "SET b# @ EX 1000; GET b#", 0..4000, 5000), 0);
@@ -71,7 +67,7 @@ fn a_volatile_policy_evicts_only_keys_with_an_expiry() {
 #[ignore = "slow"]
 fn other_cores_evict_for_keys_without_an_expiry() {
     let server = Node::start(&["--cores", "2", "--memory_size", "24", "--database", "1=together"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(write(&mut client, "SET cached# @ EX 1000", 0..6000, 4000), 0);
     assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-ttl; SELECT 1"), "OK; OK");
     // On a loaded machine a write may lose its patience with the other core.
@@ -84,11 +80,11 @@ fn other_cores_evict_for_keys_without_an_expiry() {
 #[test]
 fn maxclients_refuses_newcomers_and_keeps_those_who_are_there() {
     let server = Node::start(&["--cores", "1", "--redis_config", "maxclients=2"]);
-    let [mut first, mut second] = [(); 2].map(|()| connect(&server));
+    let [mut first, mut second] = [(); 2].map(|()| server.redis());
     assert_eq!([first.ask("PING"), second.ask("PING")], ["PONG"; 2]);
     assert_eq!(server.connect().line(), "ERROR Too many open connections");
     assert_eq!(first.ask("CONFIG SET maxclients 3"), "OK");
-    let mut third = connect(&server);
+    let mut third = server.redis();
     assert_eq!(third.ask("CONFIG SET maxclients 1; CONFIG GET maxclients"), "OK; maxclients 1");
     assert_eq!(second.ask("PING"), "PONG");
     assert_eq!(server.connect().line(), "ERROR Too many open connections");
@@ -105,7 +101,7 @@ fn keepalive_s(server: &Node) -> Option<u64> {
 #[test]
 fn tcp_keepalive_reaches_new_connections() {
     let server = Node::start(&["--cores", "1", "--redis_config", "tcp-keepalive=5000"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask("CONFIG GET tcp-keepalive"), "tcp-keepalive 5000");
     until(|| keepalive_s(&server).is_some_and(|seconds| (4000..=5000).contains(&seconds)));
 }
@@ -117,7 +113,7 @@ fn clients_that_leave_too_much_unread_are_closed() {
         [("normal 1mb 0 0", "GET long"), ("normal 0 1mb 1", "GET long"), ("pubsub 0 1mb 1", "SUBSCRIBE news")]
     {
         let server = Node::start(&["--cores", "1", "--max_item_size", "20m"]);
-        let (mut client, mut slow, long) = (connect(&server), connect(&server), "v".repeat(16 << 20));
+        let (mut client, mut slow, long) = (server.redis(), server.redis(), "v".repeat(16 << 20));
         assert_eq!(client.call(&["CONFIG", "SET", "client-output-buffer-limit", limit]), "OK");
         assert!(client.ask("CONFIG GET client-output-buffer-limit").contains(&limit.replace("1mb", "1048576")));
         assert_eq!(client.call(&["SET", "long", &long]), "OK");
@@ -135,7 +131,7 @@ fn clients_that_leave_too_much_unread_are_closed() {
 fn the_hard_limit_of_subscribers_holds_with_either_io() {
     for io in ["auto", "epoll"] {
         let server = Node::start(&["--cores", "1", "--io", io]);
-        let (mut client, mut subscriber) = (connect(&server), connect(&server));
+        let (mut client, mut subscriber) = (server.redis(), server.redis());
         assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
         assert_eq!(client.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1000 0 0"]), "OK");
         client.call(&["PUBLISH", "news", &"m".repeat(1000)]);
@@ -149,7 +145,7 @@ fn the_hard_limit_of_subscribers_holds_with_either_io() {
 fn the_slow_log_has_a_slow_command_under_the_default_threshold() {
     for io in ["auto", "epoll"] {
         let server = Node::start(&["--cores", "1", "--io", io]);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         // Ten million steps take more than 10 ms on any machine.
         assert_eq!(
             client.call(&["EVAL", "local sum = 0 for step = 1, 1e7 do sum = sum + 1 end return sum", "1", "k"]),
@@ -163,7 +159,7 @@ fn the_slow_log_has_a_slow_command_under_the_default_threshold() {
 #[test]
 fn the_slow_log_keeps_to_its_length() {
     let server = Node::start(&["--cores", "2", "--redis_config", "slowlog-log-slower-than=0,slowlog-max-len=3"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     (0..5).for_each(|_| _ = client.ask("GET k"));
     assert_eq!(client.ask("SLOWLOG LEN; CONFIG SET slowlog-max-len 0; SLOWLOG LEN"), "3; OK; 0");
 }
@@ -173,7 +169,7 @@ fn settings_are_given_at_the_start() {
     let limits = "client-output-buffer-limit=pubsub 2mb 0 0";
     let server =
         Node::start(&["--cores", "1", "--redis_config", "notify-keyspace-events=E$,MAXMEMORY=32mb", "--redis_config", limits]);
-    let (mut client, mut subscriber) = (connect(&server), connect(&server));
+    let (mut client, mut subscriber) = (server.redis(), server.redis());
     assert_eq!(subscriber.ask("SUBSCRIBE __keyevent@0__:set"), "subscribe __keyevent@0__:set 1");
     until(|| client.ask("PUBSUB NUMSUB __keyevent@0__:set").ends_with(" 1"));
     assert_eq!(client.ask("SET k v; CONFIG GET maxmemory"), "OK; maxmemory 33554432");
@@ -200,9 +196,9 @@ fn a_wrong_setting_ends_the_start_and_is_not_repeated() {
 
 #[test]
 fn shutdown_needs_its_option_and_promises_no_snapshot() {
-    assert!(connect(&Node::start(&["--cores", "1"])).ask("SHUTDOWN").contains("--enable_shutdown"));
+    assert!(Node::start(&["--cores", "1"]).redis().ask("SHUTDOWN").contains("--enable_shutdown"));
     let mut server = Node::start(&["--cores", "1", "--enable_shutdown"]);
-    assert!(connect(&server).ask("SHUTDOWN SAVE").contains("without --durability"));
-    assert_eq!(connect(&server).ask("SHUTDOWN NOSAVE"), "closed");
+    assert!(server.redis().ask("SHUTDOWN SAVE").contains("without --durability"));
+    assert_eq!(server.redis().ask("SHUTDOWN NOSAVE"), "closed");
     assert_eq!(server.wait(std::time::Duration::from_secs(30)), Some(0));
 }

@@ -6,12 +6,8 @@ use support::node::Node;
 use support::redis::Redis;
 use support::wait::until;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 fn monitor(server: &Node) -> Redis {
-    let mut monitor = connect(server);
+    let mut monitor = server.redis();
     assert_eq!(monitor.ask("MONITOR"), "OK");
     monitor
 }
@@ -30,7 +26,7 @@ fn next(monitor: &mut Redis) -> String {
 fn a_monitor_reads_each_command_once_and_in_order() {
     for options in [["--cores", "3"], ["--io", "epoll"]] {
         let server = Node::start(&options);
-        let (mut monitor, mut client) = (monitor(&server), connect(&server));
+        let (mut monitor, mut client) = (monitor(&server), server.redis());
         let commands =
             "SET a 1; GET a; INCR b; MSET c 1 d 2; MGET a b c; PING; DBSIZE; BLPOP q 0.01; MULTI; LPUSH l x; DEL a b; EXEC";
         client.ask(commands);
@@ -60,7 +56,7 @@ fn a_monitor_reads_each_command_once_and_in_order() {
 #[test]
 fn the_commands_of_a_script_follow_its_own_line() {
     let server = Node::start(&["--cores", "3"]);
-    let (mut monitor, mut client) = (monitor(&server), connect(&server));
+    let (mut monitor, mut client) = (monitor(&server), server.redis());
     assert_eq!(client.ask("SELECT 2"), "OK");
     next(&mut monitor);
     // The first runs on the core of its key, the second on a thread of its own.
@@ -77,7 +73,7 @@ fn the_commands_of_a_script_follow_its_own_line() {
 #[test]
 fn an_aborted_exec_is_shown() {
     let server = Node::start(&["--cores", "1"]);
-    let (mut monitor, mut client) = (monitor(&server), connect(&server));
+    let (mut monitor, mut client) = (monitor(&server), server.redis());
     assert!(client.ask("MULTI; SET k; EXEC; PING").contains("EXECABORT"));
     let expected = [r#"0 client "MULTI""#, r#"0 client "EXEC""#, r#"0 client "PING""#];
     assert_eq!(expected.map(|_| next(&mut monitor)), expected);
@@ -86,7 +82,7 @@ fn an_aborted_exec_is_shown() {
 #[test]
 fn no_password_is_shown() {
     let server = Node::start(&["--cores", "1"]);
-    let (mut monitor, mut client) = (monitor(&server), connect(&server));
+    let (mut monitor, mut client) = (monitor(&server), server.redis());
     client.ask("AUTH hunter2; AUTH default hunter2; AUHT hunter2; HELLO 2 AUTH default hunter2; ACL SETUSER ann >hunter2");
     client.ask(
         "MIGRATE h 1 k 0 1 AUTH hunter2; MULTI; CONFIG SET masterauth hunter2; EXEC; CONFIG SET requirepass hunter2; ECHO end",
@@ -99,7 +95,7 @@ fn no_password_is_shown() {
 #[test]
 fn a_monitor_is_closed_when_its_user_loses_the_right() {
     let server = Node::start(&["--cores", "2"]);
-    let (mut admin, mut ann) = (connect(&server), connect(&server));
+    let (mut admin, mut ann) = (server.redis(), server.redis());
     assert_eq!(admin.ask("ACL SETUSER ann on >secret +monitor"), "OK");
     assert_eq!(ann.ask("AUTH ann secret; MONITOR"), "OK; OK");
     assert_eq!(admin.ask("ACL SETUSER ann -monitor; GET k"), "OK; nil");
@@ -109,20 +105,20 @@ fn a_monitor_is_closed_when_its_user_loses_the_right() {
 #[test]
 fn monitoring_ends_with_reset_and_not_with_a_subscription() {
     let server = Node::start(&["--cores", "2"]);
-    let (mut monitor, mut client) = (monitor(&server), connect(&server));
+    let (mut monitor, mut client) = (monitor(&server), server.redis());
     assert_eq!(monitor.ask("UNSUBSCRIBE"), "unsubscribe nil 0");
     assert_eq!(next(&mut monitor), r#"0 client "UNSUBSCRIBE""#);
     assert!(client.ask("CLIENT LIST").contains(" flags=O "));
     assert_eq!(monitor.ask("RESET"), "RESET");
     client.ask("GET k");
     assert_eq!(monitor.ask("PING"), "PONG");
-    assert!(connect(&Node::start(&["--cores", "1", "--disable_watch"])).ask("MONITOR").contains("--disable_watch"));
+    assert!(Node::start(&["--cores", "1", "--disable_watch"]).redis().ask("MONITOR").contains("--disable_watch"));
 }
 
 #[test]
 fn a_monitor_that_does_not_read_is_closed_and_holds_nobody_up() {
     let server = Node::start(&["--cores", "1", "--redis_config", "client-output-buffer-limit=pubsub 1mb 0 0"]);
-    let (_monitor, mut client, text) = (monitor(&server), connect(&server), "v".repeat(8000));
+    let (_monitor, mut client, text) = (monitor(&server), server.redis(), "v".repeat(8000));
     until(|| {
         (0..50).for_each(|_| assert_eq!(client.call(&["ECHO", &text]), text));
         !client.ask("CLIENT LIST").contains(" flags=O ")

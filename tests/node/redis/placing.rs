@@ -3,15 +3,10 @@
 //! Lives here: nodes for the stories, and what only a lone node has. Not here: rings (`cluster/scripts`), the interpreter.
 
 use support::node::Node;
-use support::redis::Redis;
 use support::stories::scripts::{BUILT_TRANSFER, Stage, eval};
 use support::wait::until;
 
 use crate::disk::folder::{Site, array};
-
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
 
 #[test]
 #[ignore = "slow"]
@@ -28,7 +23,7 @@ fn scripts_are_atomic_on_one_core_on_four_and_in_a_database_that_is_together() {
 #[test]
 fn a_script_with_the_flag_no_writes_passes_a_pause_of_writes() {
     let server = Node::start(&["--cores", "2"]);
-    let [mut admin, mut reader, mut writer] = [(); 3].map(|()| connect(&server));
+    let [mut admin, mut reader, mut writer] = [(); 3].map(|()| server.redis());
     let script = "#!lua flags=no-writes\nreturn redis.call('exists', KEYS[1])";
     let sha = admin.call(&["SCRIPT", "LOAD", script]);
     assert_eq!(admin.ask("CLIENT PAUSE 600000 WRITE"), "OK");
@@ -47,7 +42,7 @@ const ENDLESS: &str = "redis.call('llen', ARGV[1] .. 'jobs') redis.call('pubsub'
 #[test]
 fn a_script_that_is_killed_gives_its_keys_back_and_holds_up_no_other_key() {
     let server = Node::start(&["--cores", "1"]);
-    let [mut endless, mut reader, mut other] = [(); 3].map(|()| connect(&server));
+    let [mut endless, mut reader, mut other] = [(); 3].map(|()| server.redis());
     assert_eq!(other.ask(&format!("RPUSH q:jobs{}", " job".repeat(5000))), "5000");
     endless.send_words(&["EVAL", ENDLESS, "0", "q:"]);
     let running = server.cpu_time() + std::time::Duration::from_millis(50);
@@ -62,7 +57,7 @@ fn a_script_that_is_killed_gives_its_keys_back_and_holds_up_no_other_key() {
 #[test]
 fn a_full_node_refuses_a_script_before_its_first_write_and_lets_a_queue_shrink() {
     let server = Node::start(&["--cores", "2", "--memory_size", "16", "--database", "0=keep"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask(&format!("RPUSH q:wait{}", " job".repeat(5000))), "5000");
     let add = "return redis.call('set', ARGV[1] .. ARGV[2], string.rep('x', 20000))";
     assert!((0..2000).any(|key| eval(&mut client, add, &[], &["q:", &key.to_string()]).starts_with("OOM")), "never full");
@@ -80,7 +75,7 @@ fn a_full_node_refuses_a_script_before_its_first_write_and_lets_a_queue_shrink()
 fn a_script_may_not_copy_the_whole_node() {
     // On the engines of sleeping cores it would need no copies.
     let server = Node::start(&["--cores", "2", "--memory_size", "200", "--crossing", "read"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     (0..80).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE big{key} 999999 x")), "1000000"));
     let answer = eval(&mut client, "for key = 0, 79 do redis.call('strlen', 'big' .. key) end", &[], &[]);
     assert!(answer.contains("more than 64 MiB"), "{answer}");
@@ -95,7 +90,7 @@ fn a_client_hears_of_the_keys_that_its_script_has_read() {
         client.send("HELLO 3\r\nCLIENT TRACKING ON\r\n");
         client.lines_until("+OK");
         client.ask(array("EVAL return(redis.call('strlen','q:'..ARGV[1])) 0 meta"), ":0\r\n");
-        assert_eq!(connect(&server).ask("SET q:meta x"), "OK");
+        assert_eq!(server.redis().ask("SET q:meta x"), "OK");
         client.expect(">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\nq:meta\r\n");
     }
 }
@@ -103,7 +98,7 @@ fn a_client_hears_of_the_keys_that_its_script_has_read() {
 #[test]
 fn a_pause_of_writes_holds_back_a_script_but_not_one_that_only_reads() {
     let server = Node::start(&["--cores", "2"]);
-    let (mut writer, mut other) = (connect(&server), connect(&server));
+    let (mut writer, mut other) = (server.redis(), server.redis());
     assert_eq!(other.ask("CLIENT PAUSE 60000 WRITE"), "OK");
     writer.send_words(&["EVAL", BUILT_TRANSFER, "0", "n", "1", "2"]);
     (0..20).for_each(|_| assert_eq!(other.call(&["EVAL_RO", "return redis.call('get', 'n' .. 2)", "0"]), "nil"));
@@ -117,7 +112,7 @@ fn what_a_script_has_acknowledged_outlives_a_crash() {
     let push = "redis.call('rpush', ARGV[1] .. 'jobs', string.rep('x', 2000)) return redis.call('incr', ARGV[1] .. 'id')";
     for life in 0..2 {
         let run = site.start(options);
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         until(|| client.ask("GET none") == "nil");
         for database in 0..2 {
             let expected = format!("OK; {0}; {0}", 30 * life);

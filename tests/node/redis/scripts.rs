@@ -15,15 +15,11 @@ use crate::admin::api::{post, start_with_token};
 use crate::admin::asking::get;
 use crate::admin::{self, sample};
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// Runs each script, expects these words in its answer, and then runs one that uses what they may have spoilt.
 fn survives(server: &Node, words: &str, scripts: &[&str]) {
     const HARMLESS: &str = "redis.call('set', KEYS[1], ('%d'):format(#ARGV)) \
         return {redis.call('get', KEYS[1]), cjson.encode({{1}}), string.len('ab'), tostring(rawget(_G, 'x')), math.floor(1.5)}";
-    let mut client = connect(server);
+    let mut client = server.redis();
     for script in scripts {
         let answer = client.call(&["EVAL", script, "0"]);
         assert!(answer.contains(words), "{script}: {answer:.300}");
@@ -150,12 +146,12 @@ fn every_new_connection_is_answered_during_an_endless_script() {
         let (server, port, _token) = start_with_token(&["--io", io, "--shard_ports", &ports.to_string()]);
         let [mut runner, mut other] = start_script(ports, "redis.call('set', KEYS[1], 'kept') while true do end");
         until(|| other.ask("SCRIPT KILL").starts_with("UNKILLABLE"));
-        let mut newcomers = [(); 24].map(|()| connect(&server));
+        let mut newcomers = [(); 24].map(|()| server.redis());
         newcomers.iter_mut().for_each(|client| assert!(client.ask("SCRIPT KILL").starts_with("UNKILLABLE")));
         assert_eq!(post(port, "actions/kill_scripts", &serde_json::json!({})).status, 200);
         assert!(runner.answer().contains("executed in part"));
         newcomers.iter_mut().for_each(|client| assert_eq!(client.ask("GET k"), "kept"));
-        (0..24).for_each(|_| assert_eq!(connect(&server).ask("PING"), "PONG"));
+        (0..24).for_each(|_| assert_eq!(server.redis().ask("PING"), "PONG"));
     }
 }
 
@@ -188,7 +184,7 @@ fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
 #[test]
 fn scripts_that_are_loaded_or_in_use_outlast_a_flood_of_others() {
     let server = Node::start(&["--cores", "1"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let loaded = client.call(&["SCRIPT", "LOAD", "return 'loaded'"]);
     let [used, idle] = ["return 'used'", "return 'idle'"].map(|text| {
         client.call(&["EVAL", text, "0"]);
@@ -202,14 +198,14 @@ fn scripts_that_are_loaded_or_in_use_outlast_a_flood_of_others() {
     assert!(client.ask("INFO memory").contains("number_of_cached_scripts:501\r\n"));
     let long = |bytes: usize| format!("return 1{}", " ".repeat(bytes - 8));
     let server = Node::start(&["--cores", "1", "--max_item_size", "2m"]);
-    assert_eq!(connect(&server).call(&["EVAL", &long(1 << 20), "0"]), "1");
-    assert!(connect(&server).call(&["EVAL", &long((1 << 20) + 1), "0"]).starts_with("ERR a script may be 1 MiB long"));
+    assert_eq!(server.redis().call(&["EVAL", &long(1 << 20), "0"]), "1");
+    assert!(server.redis().call(&["EVAL", &long((1 << 20) + 1), "0"]).starts_with("ERR a script may be 1 MiB long"));
 }
 
 #[test]
 fn a_script_that_fails_keeps_its_writes_and_their_events() {
     let server = Node::start(&["--cores", "1"]);
-    let [mut client, mut listener] = [(); 2].map(|()| connect(&server));
+    let [mut client, mut listener] = [(); 2].map(|()| server.redis());
     assert_eq!(client.ask("CONFIG SET notify-keyspace-events KA"), "OK");
     assert_eq!(listener.ask("PSUBSCRIBE *"), "psubscribe * 1");
     let script = "redis.call('set', KEYS[1], 'v') redis.call('publish', 'news', 'm') redis.call('lpop', KEYS[1])";
@@ -221,7 +217,7 @@ fn a_script_that_fails_keeps_its_writes_and_their_events() {
 #[test]
 fn a_script_has_the_rights_of_its_user() {
     let server = Node::start(&["--cores", "2"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask("ACL SETUSER ann on >secret ~own* +@scripting +set; AUTH ann secret"), "OK; OK");
     let mut eval = |script: &str| client.call(&["EVAL", script, "1", "own", "foreign"]);
     assert_eq!(eval("return {redis.call('set', KEYS[1], 1), #ARGV}"), "OK 1");
@@ -229,7 +225,7 @@ fn a_script_has_the_rights_of_its_user() {
     for script in ["redis.call('set', ARGV[1], 1)", "redis.call('del', KEYS[1])", "redis.call('select', 1)"] {
         assert!(eval(script).starts_with("ERR ACL failure in script: "), "{script}");
     }
-    assert_eq!(connect(&server).ask("MGET own foreign"), "1 nil");
+    assert_eq!(server.redis().ask("MGET own foreign"), "1 nil");
 }
 
 #[test]

@@ -14,17 +14,13 @@ use crate::disk::folder::Site;
 use crate::disk::warm;
 use crate::flash::FlashFile;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 #[test]
 #[ignore = "needs Redis 8"]
 fn random_commands_are_answered_as_by_redis() {
     for (seed, cores) in [(1, "1"), (2, "4")] {
         let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
         let server = Node::start(&["--cores", cores]);
-        fields::compare(&mut connect(&server), &mut redis.connect(), "", seed, 3000);
+        fields::compare(&mut server.redis(), &mut redis.connect(), "", seed, 3000);
     }
 }
 
@@ -34,7 +30,7 @@ fn hashes_on_flash_answer_as_redis_and_let_fields_expire() {
     for (seed, cores) in [(4, "1"), (5, "4")] {
         let file = FlashFile::new();
         let server = file.start_cold(&["--cores", cores]);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         fields::fill(&mut client, 100);
         fields::expect_rest(&mut client);
         let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
@@ -57,7 +53,7 @@ fn an_ordered_database_answers_as_redis_and_lets_fields_expire() {
 #[test]
 fn keepttl_does_not_keep_the_deadline_of_a_field() {
     let server = Node::start(&["--cores", "4"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask("HSETEX a EX 99 FIELDS 1 f 1; HSETEX b EX 99 FIELDS 1 f 1; HSETEX c EX 99 FIELDS 1 f 1; EXPIREAT c 4000000000");
     assert_eq!(client.ask("SET a 1 KEEPTTL; MSETEX 2 b 1 c 1 KEEPTTL"), "OK; 1");
     assert_eq!(client.ask("EXPIRETIME a; EXPIRETIME b; EXPIRETIME c"), "-1; -1; 4000000000");
@@ -97,7 +93,7 @@ fn commands_have_the_events_of_redis() {
 #[ignore = "needs Redis 8"]
 fn dumps_go_to_redis_and_come_from_redis_and_valkey() {
     let server = Node::start(&["--cores", "2"]);
-    let mut node = connect(&server);
+    let mut node = server.redis();
     let carry = |source: &mut Redis, target: &mut Redis, key: &[u8]| {
         let dump = source.value(&[b"DUMP", key]);
         let reply = target.value(&[b"RESTORE", key, b"4000000000999", dump.bytes(), b"REPLACE", b"ABSTTL"]);
@@ -127,7 +123,7 @@ fn deadlines_outlive_crashes_and_snapshots() {
     let site = Site::new();
     let start = || {
         let run = site.start("--durability always");
-        let client = connect(&run.server);
+        let client = run.server.redis();
         (run, client)
     };
     // These fields expire while no node runs, or soon after.
@@ -146,15 +142,15 @@ fn deadlines_outlive_crashes_and_snapshots() {
 fn deadlines_outlive_a_warm_restart() {
     let site = warm::Site::new();
     let server = site.start("-e memory");
-    fields::fill(&mut connect(&server), 300);
+    fields::fill(&mut server.redis(), 300);
     warm::stop(server, libc::SIGTERM);
-    fields::expect_rest(&mut connect(&site.start("-e memory")));
+    fields::expect_rest(&mut site.start("-e memory").redis());
 }
 
 #[test]
 fn every_way_to_a_hash_skips_expired_fields() {
     let server = Node::start(&["--cores", "4"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask("HSET r:1 gone 1 stays 2; HPEXPIRE r:1 1 FIELDS 1 gone; HEXPIRE r:1 999 FIELDS 1 stays; RPUSH ids 1");
     until(|| client.ask("HEXISTS r:1 gone") == "0");
     assert_eq!(client.ask("SORT ids GET r:*->gone GET r:*->stays; SCAN 0 TYPE hash COUNT 9999; TTL r:1"), "nil 2; 0 r:1; -1");
@@ -175,7 +171,7 @@ fn every_way_to_a_hash_skips_expired_fields() {
 #[ignore = "slow"]
 fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
     let server = Node::start(&["--cores", "1", "-m", "16", "--redis_config", "maxmemory-policy=volatile-lru"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask(&format!("HSETEX small EX 999 FIELDS 1 a v; HSETEX large EX 999 FIELDS 1 a {}", "v".repeat(5000)));
     assert_eq!(client.ask("COPY large volatile; EXPIRE volatile 9999"), "1; 1");
     let value = "v".repeat(3000);
@@ -191,7 +187,7 @@ fn a_volatile_policy_spares_a_hash_that_ends_only_with_its_fields() {
 fn short_collections_are_ordered_and_scanned_as_in_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let server = Node::start(&["--cores", "1"]);
-    let (mut node, mut redis) = (connect(&server), redis.connect());
+    let (mut node, mut redis) = (server.redis(), redis.connect());
     // The second set is too long to be packed.
     for (key, factor) in [("short", 1), ("long", 10_i64.pow(14))] {
         let numbers: String = (0..512).map(|number| format!(" {}", (number * 7919 % 100_003 - 50_000) * factor)).collect();

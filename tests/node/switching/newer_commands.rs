@@ -14,17 +14,13 @@ use support::wait::until;
 
 use super::logging_node;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 fn ring() -> [Node; 2] {
     let ports = [free_port(), free_port()];
     let options: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
     let options: Vec<&str> = options.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
     let nodes = ports.map(|port| Node::spawn(node::command(port, &options), port));
     for node in &nodes {
-        until(|| connect(node).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1; DEL a b c d e f") == "OK; 6");
+        until(|| node.redis().ask("MSET a 1 b 1 c 1 d 1 e 1 f 1; DEL a b c d e f") == "OK; 6");
     }
     nodes
 }
@@ -39,7 +35,7 @@ fn few_short_fields_and_members_keep_their_order_as_in_redis() {
     let logging = logging_node(&folder, "4");
     let text = |number: usize| format!("{:x<60}", number * 37 % 128);
     let read = |mut client: Redis| client.ask("HGETALL hash; HSCAN hash 0 COUNT 5; SMEMBERS set; HKEYS copy");
-    for mut client in [redis.connect(), connect(&logging), connect(&first)] {
+    for mut client in [redis.connect(), logging.redis(), first.redis()] {
         for number in 0..128 {
             client.ask(&format!("HSET hash {0} {0}; SADD set {0}", text(number)));
         }
@@ -48,10 +44,10 @@ fn few_short_fields_and_members_keep_their_order_as_in_redis() {
         assert_eq!(client.value(&[b"RESTORE", b"copy", b"0", dump.bytes()]).bytes(), b"OK");
     }
     let expected = read(redis.connect());
-    assert_eq!(read(connect(&logging)), expected);
+    assert_eq!(read(logging.redis()), expected);
     drop((logging, first));
-    assert_eq!(read(connect(&logging_node(&folder, "1"))), expected);
-    until(|| read(connect(&second)) == expected);
+    assert_eq!(read(logging_node(&folder, "1").redis()), expected);
+    until(|| read(second.redis()) == expected);
 }
 
 fn compare(server: &Node, options: &[&str]) {
@@ -89,7 +85,7 @@ fn keys_and_rights_are_those_of_the_original() {
         "SET a 1 IFEQ 1|SET a 1 IFDNE 1 GET|DELEX a|DELEX a IFEQ 1|DIGEST a|INCREX a|MSETEX 2 a b c d NX|MSETEX 1 a c";
     for (release, requests) in [(Release::Redis8, of_redis), (Release::Valkey9, "DELIFEQ a 1|MSETEX 2 a b c d")] {
         let Some(original) = RedisServer::start(release, &[]) else { return };
-        let mut clients = [connect(&node), original.connect()];
+        let mut clients = [node.redis(), original.connect()];
         for request in requests.split('|') {
             let [ours, theirs] = clients.each_mut().map(|client| client.ask(&format!("COMMAND GETKEYSANDFLAGS {request}")));
             assert_eq!(ours, theirs, "{request}");
@@ -107,7 +103,7 @@ fn keys_and_rights_are_those_of_the_original() {
 #[ignore = "needs Redis 8"]
 fn every_command_of_the_originals_is_known_or_refused_with_a_reason() {
     let node = Node::start(&["--cores", "1"]);
-    let mut client = connect(&node);
+    let mut client = node.redis();
     let ours = client.ask("COMMAND LIST");
     for release in [Release::Redis8, Release::Valkey9] {
         let Some(original) = RedisServer::start(release, &[]) else { return };
@@ -123,11 +119,11 @@ fn every_command_of_the_originals_is_known_or_refused_with_a_reason() {
 
 /// Two clients set the same keys, and move one of them between databases. Each then reads one state, never a mixture.
 fn race(one: &Node, other: &Node) {
-    assert_eq!(connect(one).ask("SET moved 1"), "OK");
+    assert_eq!(one.redis().ask("SET moved 1"), "OK");
     std::thread::scope(|scope| {
         for (index, server) in [one, other].into_iter().enumerate() {
             scope.spawn(move || {
-                let mut client = connect(server);
+                let mut client = server.redis();
                 for round in 0..40 {
                     let pairs: Vec<String> = ('a'..='h').map(|key| format!("{key} {index}-{round}")).collect();
                     assert_eq!(client.ask(&format!("MSETEX 8 {} EX 1000", pairs.join(" "))), "1");
@@ -140,7 +136,7 @@ fn race(one: &Node, other: &Node) {
             });
         }
     });
-    assert_eq!(connect(other).ask("GET moved; SELECT 1; EXISTS moved"), "81; OK; 0");
+    assert_eq!(other.redis().ask("GET moved; SELECT 1; EXISTS moved"), "81; OK; 0");
 }
 
 #[test]
@@ -160,7 +156,7 @@ fn msetex_and_a_queued_move_are_atomic_across_nodes() {
 fn msetex_sets_nothing_if_one_item_is_too_long() {
     for cores in ["1", "4"] {
         let node = Node::start(&["--cores", cores]);
-        let mut client = connect(&node);
+        let mut client = node.redis();
         // The value alone passes the parser.
         let (key, value) = ("k".repeat(2000), "v".repeat((1 << 20) - 1000));
         let answer = client.call(&["MSETEX", "3", "a", "1", "b", "1", &key, &value]);
@@ -173,8 +169,8 @@ fn msetex_sets_nothing_if_one_item_is_too_long() {
 fn scripts_and_ordered_keys_have_the_commands() {
     let node = Node::start(&["--cores", "4", "--database", "2=ordered"]);
     let script = "return {redis.call('msetex', 2, ARGV[1], 1, ARGV[2], 2, 'NX'), redis.call('delifeq', ARGV[2], 2)}";
-    assert_eq!(connect(&node).call(&["EVAL", script, "0", "a", "b"]), "1 1");
-    let mut client = connect(&node);
+    assert_eq!(node.redis().call(&["EVAL", script, "0", "a", "b"]), "1 1");
+    let mut client = node.redis();
     until(|| client.ask("SELECT 2; SET {t}a 1") == "OK; OK");
     let commands = "MSETEX 2 {t}a 5 {t}b 6 EX 1000; SET {t}a 7 IFEQ 5; INCREX {t}b UBOUND 6; DELEX {t}a IFNE 5; MGET {t}a {t}b";
     assert_eq!(client.ask(commands), "1; OK; 6 0; 1; nil 6");
@@ -191,7 +187,7 @@ fn a_queued_move_serves_waiters_and_survives_a_kill() {
     let folder = Folder::new();
     let options = ["--cores", "4", "--node_id", "one", "--durability", "always", "--data_dir", folder.path().to_str().unwrap()];
     let node = Node::start(&options);
-    let (mut client, mut waiter) = (connect(&node), connect(&node));
+    let (mut client, mut waiter) = (node.redis(), node.redis());
     assert_eq!(client.ask(&format!("RPUSH jobs first{}", " element".repeat(2000))), "2001");
     assert_eq!(waiter.ask("SELECT 1"), "OK");
     waiter.send("BLPOP jobs 0");
@@ -204,13 +200,13 @@ fn a_queued_move_serves_waiters_and_survives_a_kill() {
     drop(node);
     let node = Node::start(&options);
     let read = "LRANGE jobs 0 -1; SELECT 1; LLEN jobs; LRANGE jobs -2 -1; SELECT 2; LLEN copy";
-    assert_eq!(connect(&node).ask(read), "new; OK; 2002; a b; OK; 2003");
+    assert_eq!(node.redis().ask(read), "new; OK; 2002; a b; OK; 2003");
 }
 
 #[test]
 fn a_queued_move_obeys_and_breaks_watches_and_refuses_a_script() {
     let node = Node::start(&["--cores", "4"]);
-    let (mut client, mut watcher) = (connect(&node), connect(&node));
+    let (mut client, mut watcher) = (node.redis(), node.redis());
     assert_eq!(watcher.ask("SELECT 1; WATCH a"), "OK; OK");
     assert_eq!(client.ask("WATCH a; SET a 1; MULTI; MOVE a 1; EXEC"), "OK; OK; OK; QUEUED; nil");
     let answers = client.ask("MULTI; DEL a; MOVE b 1; EVAL return(1) 0; EXEC");

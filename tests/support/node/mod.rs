@@ -18,6 +18,7 @@ use std::time::Duration;
 pub use self::client::Client;
 use crate::ports::free_port;
 use crate::process::{Process, profile_folder};
+use crate::redis::Redis;
 use crate::uring;
 use crate::wait::{TIMEOUT, until};
 
@@ -145,6 +146,10 @@ impl Node {
 
     pub fn connect(&self) -> Client {
         Client::new(TcpStream::connect(self.address()).unwrap())
+    }
+
+    pub fn redis(&self) -> Redis {
+        Redis::connect(&self.address().to_string())
     }
 
     pub fn pid(&self) -> i32 {

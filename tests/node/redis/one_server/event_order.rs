@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use support::node::Node;
 use support::redis::Redis;
 
-use super::{connect, start};
+use super::start;
 use crate::disk::folder::Site;
 
 /// Turns events on, and returns a client that gets the key of each.
 fn listen(server: &Node) -> Redis {
-    let mut subscriber = connect(server);
+    let mut subscriber = server.redis();
     assert_eq!(subscriber.ask("CONFIG SET notify-keyspace-events EA"), "OK");
     subscriber.ask("PSUBSCRIBE __keyevent*");
     subscriber
@@ -28,7 +28,7 @@ fn next_key(subscriber: &mut Redis) -> String {
 fn the_events_of_a_pipeline_keep_its_order() {
     for options in ["--cores 4", "--cores 4 --crossing hop", "--cores 3 --io epoll"] {
         let server = start(options);
-        let (mut subscriber, mut writer) = (listen(&server), connect(&server));
+        let (mut subscriber, mut writer) = (listen(&server), server.redis());
         for _ in 0..20 {
             writer.ask("MSET a 1 b 1 c 1 d 1; INCR e; GET a; HSET f x 1; DEL d c b; SET g 1; PUBLISH __keyevent end; DEL a");
             assert_eq!([(); 12].map(|()| next_key(&mut subscriber)).join(" "), "a b c d e f d c b g end a", "{options}");
@@ -46,10 +46,10 @@ fn the_events_of_a_long_transaction_stay_together() {
     let server = start("--cores 4");
     let (mut subscriber, has_ended) = (listen(&server), AtomicBool::new(false));
     let transaction = format!("MULTI; {}EXEC", "INCR own; ".repeat(WRITES_COUNT));
-    let mut writer = connect(&server);
+    let mut writer = server.redis();
     std::thread::scope(|scope| {
         for number in 0..4 {
-            let (mut rival, has_ended) = (connect(&server), &has_ended);
+            let (mut rival, has_ended) = (server.redis(), &has_ended);
             scope.spawn(move || {
                 while !has_ended.load(Relaxed) {
                     rival.ask(&format!("INCR rival{number}"));
@@ -86,7 +86,7 @@ fn expect_one_order(server: &Node) {
     ];
     let mut subscriber = listen(server);
     let write = |writer: usize| {
-        let mut client = connect(server);
+        let mut client = server.redis();
         let ask = |round: usize| {
             let commands = forms[writer].replace('@', &format!("{writer}:{round}:")).replace('#', &format!("n{}", round % 2));
             client.ask(&commands).rsplit([' ', ';']).filter(|word| !word.is_empty()).nth(1).unwrap().parse().unwrap()

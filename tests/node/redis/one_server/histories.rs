@@ -18,7 +18,7 @@ use support::node::Node;
 use support::random::Random;
 use support::redis::Redis;
 
-use super::{ALWAYS, ALWAYS_ON_FOUR, connect, start, tool};
+use super::{ALWAYS, ALWAYS_ON_FOUR, start, tool};
 use crate::disk::folder::Site;
 
 const KEYS_COUNT: usize = 6;
@@ -260,7 +260,7 @@ struct Players {
 
 impl Players {
     fn new(server: &Node, seed: u64) -> Self {
-        let (clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| connect(server)), connect(server));
+        let (clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| server.redis()), server.redis());
         Self { seed, random: Random(seed), clients, state: read_state(&mut reader), reader }
     }
 
@@ -318,7 +318,7 @@ fn judge(server: &Node, seed: u64) {
 
 /// Starts a node on a folder that these rounds have left, and judges its state.
 fn judge_folder(site: &Site, options: &str, rounds: &[Round]) {
-    let state = read_state(&mut connect(&site.start(options).server));
+    let state = read_state(&mut site.start(options).server.redis());
     assert!(rounds.iter().rev().any(|round| round.passes(state)), "{options}: {state:?} is not in {rounds:?}");
 }
 
@@ -378,7 +378,7 @@ fn keeps_beginning_of_round(site: &Site, options: &str, seed: u64) -> bool {
     let sent = players.send();
     let answered = sent[0][0].clone().answered(&mut players.clients[0]);
     drop(run);
-    has_beginning(players.state, &answered, &sent, read_state(&mut connect(&site.start(options).server)))
+    has_beginning(players.state, &answered, &sent, read_state(&mut site.start(options).server.redis()))
 }
 
 /// Symptom: in `always`, a crash tore an unanswered `MSET` or script. Cause: each log was synced by itself. Cure: epochs.
@@ -421,7 +421,7 @@ fn logs_that_end_by_themselves_are_caught() {
     site.switch("no_epochs", true);
     let is_caught = |seed: &u64| {
         let rounds = play_and_crash(&site, options, *seed);
-        let state = read_state(&mut connect(&site.start(options).server));
+        let state = read_state(&mut site.start(options).server.redis());
         !rounds.iter().any(|round| round.passes(state))
     };
     println!("caught in crash {}", (0..200).find(is_caught).unwrap());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use support::redis::Redis;
 
-use super::{connect, start, start_with_shard_ports};
+use super::{start, start_with_shard_ports};
 
 /// Symptom: Celery waited for a result without end. Cause: it does not wait for the answer to `SUBSCRIBE`, which lay unread at one core
 /// while another published. Cure: a message without a subscriber waits until all cores have read their input.
@@ -58,7 +58,7 @@ fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
 fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
     for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll"] {
         let server = start(options);
-        let [mut subscriber, mut publisher] = [(); 2].map(|()| connect(&server));
+        let [mut subscriber, mut publisher] = [(); 2].map(|()| server.redis());
         let each = |verb: &str| (0..100).map(|number| format!("{verb} {number}")).collect::<Vec<_>>().join("; ");
         for _ in 0..5 {
             subscriber.ask(&each("SUBSCRIBE"));
@@ -77,7 +77,7 @@ fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
 #[test]
 fn a_client_that_goes_over_to_prefixes_hears_of_a_key_once() {
     let server = start("--cores 4");
-    let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+    let [mut reader, mut writer, mut listener] = [(); 3].map(|()| server.redis());
     let track = format!("CLIENT TRACKING ON REDIRECT {}", listener.ask("CLIENT ID"));
     listener.ask("SUBSCRIBE __redis__:invalidate");
     // The other reader keeps the cores from forgetting the reads.
@@ -93,7 +93,7 @@ fn a_client_that_goes_over_to_prefixes_hears_of_a_key_once() {
 #[ignore = "slow"]
 fn events_are_on_as_soon_as_config_set_has_answered() {
     let server = start("--cores 4");
-    let (mut subscriber, mut client) = (connect(&server), connect(&server));
+    let (mut subscriber, mut client) = (server.redis(), server.redis());
     subscriber.ask("SUBSCRIBE __keyevent@0__:set");
     for round in 0..500 {
         client.ask("CONFIG SET notify-keyspace-events E");
@@ -117,7 +117,7 @@ fn a_key_that_is_created_has_the_event_new_ahead_of_its_others() {
     ];
     for options in ["--cores 1", "--cores 4"] {
         let server = start(options);
-        let (mut client, mut subscriber) = (connect(&server), connect(&server));
+        let (mut client, mut subscriber) = (server.redis(), server.redis());
         assert_eq!(client.ask("CONFIG SET notify-keyspace-events EAn"), "OK");
         subscriber.ask("PSUBSCRIBE *");
         for (commands, expected) in stories {
@@ -134,10 +134,10 @@ fn a_key_that_is_created_has_the_event_new_ahead_of_its_others() {
 #[test]
 fn the_message_of_an_answered_transaction_precedes_a_later_pong() {
     let server = start("--cores 4");
-    let [mut publisher, mut subscriber] = [(); 2].map(|()| connect(&server));
+    let [mut publisher, mut subscriber] = [(); 2].map(|()| server.redis());
     assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
     // Each message is matched against these, so the pub/sub thread lags behind.
-    let mut patterns = connect(&server);
+    let mut patterns = server.redis();
     (0..300).for_each(|pattern| _ = patterns.ask(&format!("PSUBSCRIBE *other{pattern}*")));
     for round in 0..200 {
         assert!(publisher.ask(&format!("MULTI; SET key{round} 1; PUBLISH news {round}; EXEC")).ends_with("OK 1"));

@@ -38,10 +38,6 @@ fn start_with_shard_ports() -> (Node, [String; 2]) {
     (start(&format!("--cores 2 --shard_ports {base}")), [0, 1].map(|core| format!("127.0.0.1:{}", base + core)))
 }
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// `MSET` of so many keys to one value.
 fn mset(count: usize, value: &str) -> String {
     (0..count).fold("MSET".into(), |command, number| format!("{command} k{number} {value}"))
@@ -57,7 +53,7 @@ fn keys(count: usize) -> String {
 fn a_command_that_arrives_in_pieces_takes_effect_whole_or_not_at_all() {
     for options in ["--cores 1", "--cores 4", "--cores 2 --io epoll"] {
         let server = start(options);
-        let mut other = connect(&server);
+        let mut other = server.redis();
         for (value, is_ended) in [("a", false), ("b", true), (&"c".repeat(20_000)[..], true)] {
             let (mut client, request) = (server.connect(), array("SET before 1") + &array(&mset(40, value)));
             let (front, rest) = request.split_at(request.len() - 3);
@@ -80,7 +76,7 @@ fn a_command_that_arrives_in_pieces_takes_effect_whole_or_not_at_all() {
 fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
     for options in ["--cores 1", "--cores 4"] {
         let server = start(options);
-        let (mut client, mut other) = (server.connect(), connect(&server));
+        let (mut client, mut other) = (server.connect(), server.redis());
         let begin = |client: &mut Client, command: &str| {
             let request = array("PING") + &array(command);
             let (front, rest) = request.split_at(request.len() - 3);
@@ -106,7 +102,7 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
 fn an_mget_of_a_thousand_keys_sees_one_mset() {
     for options in ["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io epoll"] {
         let server = start(options);
-        let (mut writer, mut reader) = (connect(&server), connect(&server));
+        let (mut writer, mut reader) = (server.redis(), server.redis());
         let value = |round: usize| format!("{round:0100}");
         assert_eq!(writer.ask(&mset(1000, &value(0))), "OK");
         std::thread::scope(|scope| {
@@ -127,7 +123,7 @@ fn an_mget_of_a_thousand_keys_sees_one_mset() {
 fn long_values_of_other_keys_leave_an_mget_atomic() {
     for options in ["--cores 1 -m 256", "--cores 4 -m 256"] {
         let server = start(options);
-        let (mut client, mut other, page) = (server.connect(), connect(&server), "x".repeat(60_000));
+        let (mut client, mut other, page) = (server.connect(), server.redis(), "x".repeat(60_000));
         (0..300).for_each(|number| assert_eq!(other.ask(&format!("SET page{number} {page}")), "OK"));
         for (bytes, is_atomic) in [(1, true), (9000, true), (30_000, false)] {
             let [old, new] = ["a", "b"].map(|letter| letter.repeat(bytes));
@@ -151,7 +147,7 @@ fn long_values_of_other_keys_leave_an_mget_atomic() {
 fn a_command_beyond_what_is_staged_goes_in_parts() {
     for options in ["--cores 1 -m 32", "--cores 4 -m 32"] {
         let server = start(options);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         assert_eq!(client.ask(&format!("{}; EXISTS{}", mset(100_000, "v"), keys(100_000))), "OK; 100000");
         assert_eq!(client.ask(&format!("MGET{}; DEL{0}", keys(100_000))), format!("{}; 100000", ["v"; 100_000].join(" ")));
     }
@@ -159,7 +155,7 @@ fn a_command_beyond_what_is_staged_goes_in_parts() {
 
 /// Starts a script that writes `k0`, and reads `k7` once somebody has subscribed to a pattern. Returns its client when it has `k0`.
 fn script_that_holds_a_key(server: &Node) -> Redis {
-    let [mut scripting, mut other] = [(); 2].map(|()| connect(server));
+    let [mut scripting, mut other] = [(); 2].map(|()| server.redis());
     let script =
         "redis.call('set', 'k' .. 0, 's') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('get', 'k' .. 7)";
     scripting.send_words(&["EVAL", script, "0"]);
@@ -180,7 +176,7 @@ fn script_that_holds_a_key(server: &Node) -> Redis {
 #[test]
 fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
     let server = start("--cores 4");
-    let [mut waiting, mut other] = [(); 2].map(|()| connect(&server));
+    let [mut waiting, mut other] = [(); 2].map(|()| server.redis());
     let mut scripting = script_that_holds_a_key(&server);
     waiting.send(&mset(8, "w"));
     // These are answered while the script runs: only the subscription ends it.
@@ -194,13 +190,13 @@ fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
 #[ignore = "slow"]
 fn a_command_that_has_waited_too_long_for_one_key_changes_none() {
     let server = start("--cores 4");
-    let [mut setting, mut deleting, mut other] = [(); 3].map(|()| connect(&server));
+    let [mut setting, mut deleting, mut other] = [(); 3].map(|()| server.redis());
     assert_eq!(other.ask("MSET a 1 b 1 c 1 d 1"), "OK");
     let mut scripting = script_that_holds_a_key(&server);
     setting.send(&mset(7, "w"));
     deleting.send("DEL a b k0 c d");
     assert!(setting.answer().starts_with("BUSY") && deleting.answer().starts_with("BUSY"));
-    assert_eq!([connect(&server).ask("PSUBSCRIBE go"), scripting.answer()], ["psubscribe go 1", "nil"]);
+    assert_eq!([server.redis().ask("PSUBSCRIBE go"), scripting.answer()], ["psubscribe go 1", "nil"]);
     assert_eq!(other.ask(&format!("EXISTS{}; EXISTS a b c d", keys(7))), "1; 4");
 }
 
@@ -208,7 +204,7 @@ fn a_command_that_has_waited_too_long_for_one_key_changes_none() {
 #[test]
 fn a_subscription_and_a_name_wait_for_the_earlier_commands_of_their_pipeline() {
     let server = start("--cores 4");
-    let [mut subscribing, mut naming, mut other] = [(); 3].map(|()| connect(&server));
+    let [mut subscribing, mut naming, mut other] = [(); 3].map(|()| server.redis());
     let mut scripting = script_that_holds_a_key(&server);
     subscribing.send(&format!("{}; SUBSCRIBE news", mset(8, "w")));
     naming.send(&format!("{}; CLIENT SETNAME written", mset(8, "w")));
@@ -223,7 +219,7 @@ fn a_subscription_and_a_name_wait_for_the_earlier_commands_of_their_pipeline() {
 #[test]
 fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
     let server = start("--cores 4 --crossing hop");
-    let mut producer = connect(&server);
+    let mut producer = server.redis();
     for queue in 0..8 {
         let mut worker = Redis::waiting(&server.address().to_string(), &format!("BLPOP q{queue} 0"));
         assert_eq!(producer.ask(&format!("{}; RPUSH q{queue} job; LPOP q{queue}; GET k0", mset(8, "v"))), "OK; 1; nil; v");
@@ -237,7 +233,7 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
 fn a_blocked_client_that_has_gone_takes_no_later_element() {
     for options in ["--cores 4", "--cores 4 --io epoll"] {
         let server = start(options);
-        let [mut runner, mut worker, mut producer] = [(); 3].map(|()| connect(&server));
+        let [mut runner, mut worker, mut producer] = [(); 3].map(|()| server.redis());
         assert_eq!(worker.ask("PING"), "PONG");
         runner.send_words(&["EVAL", "while ARGV[1] do end return redis.call('get', ARGV[1])", "0", "k"]);
         std::thread::sleep(Duration::from_millis(200));
@@ -263,7 +259,7 @@ fn a_transaction_on_several_cores_answers_as_on_one() {
         let answer = String::from_utf8(client.read_to_end()).unwrap();
         // `HELLO` tells the client's number.
         let (first, second) = answer.split_once('%').unwrap();
-        let stats = connect(&server).ask("INFO commandstats");
+        let stats = server.redis().ask("INFO commandstats");
         let calls =
             |name: &str| stats.split_once(&format!("cmdstat_{name}:calls=")).unwrap().1.split(',').next().unwrap().to_string();
         format!("{first}{}{:?}", second.split_once("+QUEUED").unwrap().1, ["exec", "set", "incr", "get"].map(calls))
@@ -274,7 +270,7 @@ fn a_transaction_on_several_cores_answers_as_on_one() {
 #[test]
 fn a_command_behind_an_unanswered_one_is_counted_once() {
     let server = start("--cores 4 --crossing hop");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask("MSET a 1 b 2 c 3; CLIENT SETNAME x; MSET a 1 b 2 c 3; DBSIZE");
     let stats = client.ask("INFO commandstats");
     assert!(stats.contains("cmdstat_client|setname:calls=1,") && stats.contains("cmdstat_dbsize:calls=1,"), "{stats}");
@@ -285,7 +281,7 @@ fn a_command_behind_an_unanswered_one_is_counted_once() {
 #[test]
 fn a_transaction_on_several_cores_reaches_keys_that_it_has_not_named() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     for round in 0..20 {
         let script = "redis.call('set',ARGV[1],'v')";
         client.ask(&format!("MULTI; EVAL {script} 1 a{round} b{round}; SET c{round} 1; SET d{round} 1; EXEC"));
@@ -298,7 +294,7 @@ fn a_transaction_on_several_cores_reaches_keys_that_it_has_not_named() {
 #[test]
 fn a_reader_of_several_streams_sees_no_step_of_a_transaction() {
     let server = start("--cores 4 --crossing hop");
-    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    let (address, mut producer) = (server.address().to_string(), server.redis());
     for round in 0..100 {
         let streams = ["a", "b", "c", "d"].map(|name| format!("{name}{round}"));
         let mut reader = Redis::waiting(&address, &format!("XREAD BLOCK 0 STREAMS {} 0 0 0 0", streams.join(" ")));
@@ -310,7 +306,7 @@ fn a_reader_of_several_streams_sees_no_step_of_a_transaction() {
 #[test]
 fn a_blocked_client_sees_no_step_of_a_transaction_on_several_cores() {
     let server = start("--cores 4");
-    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    let (address, mut producer) = (server.address().to_string(), server.redis());
     for round in 0..30 {
         let mut mover = Redis::waiting(&address, &format!("BRPOPLPUSH from{round} to{round} 0"));
         producer.ask(&format!("MULTI; RPUSH from{round} gone; SET k{round} 1; LPOP from{round}; EXEC"));
@@ -324,7 +320,7 @@ fn a_blocked_client_sees_no_step_of_a_transaction_on_several_cores() {
 #[test]
 fn a_chain_of_blocked_moves_ends_before_the_next_command() {
     let server = start("--cores 4");
-    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    let (address, mut producer) = (server.address().to_string(), server.redis());
     for round in 0..20 {
         let [a, b, c] = ["a", "b", "c"].map(|name| format!("{name}{round}"));
         let waiters =
@@ -341,7 +337,7 @@ fn a_chain_of_blocked_moves_ends_before_the_next_command() {
 #[ignore = "slow"]
 fn messages_come_in_the_order_of_their_scripts_and_before_a_later_unsubscribe() {
     let server = start("--cores 4");
-    let (mut subscriber, mut clients) = (connect(&server), [(); 8].map(|()| connect(&server)));
+    let (mut subscriber, mut clients) = (server.redis(), [(); 8].map(|()| server.redis()));
     let script = "redis.call('set', KEYS[2], 1) return redis.call('publish', 'news', redis.call('incr', KEYS[1]))";
     for round in 0..150 {
         assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news 1");
@@ -365,7 +361,7 @@ fn messages_come_in_the_order_of_their_scripts_and_before_a_later_unsubscribe() 
 fn scripts_and_transactions_count_the_subscribers() {
     for options in ["--cores 1", "--cores 4"] {
         let server = start(options);
-        let [mut client, mut first, mut second] = [(); 3].map(|()| connect(&server));
+        let [mut client, mut first, mut second] = [(); 3].map(|()| server.redis());
         first.ask("SUBSCRIBE news; PSUBSCRIBE n*; SSUBSCRIBE news");
         second.ask("SUBSCRIBE news");
         assert_eq!(client.ask("EVAL return({redis.call('publish','news',1),redis.call('spublish','news',1)}) 0"), "3 1");
@@ -387,7 +383,7 @@ fn scripts_and_transactions_count_the_subscribers() {
 #[ignore = "slow"]
 fn time_stands_still_in_a_script() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let script = "local first = redis.call('exists', 'k' .. 0) local start = os.clock() while os.clock() - start < 1.6 do end \
                   return {first, redis.call('exists', 'k' .. 1, 'k' .. 2, 'k' .. 3)}";
     until(|| {
@@ -410,10 +406,10 @@ fn a_backup_is_of_one_moment() {
         let (site, is_done) = (Site::new(), AtomicBool::new(false));
         let run = site.start(options);
         let elements: String = (0..40).map(|number| format!(" {number}")).collect();
-        (0..8).for_each(|queue| assert_eq!(connect(&run.server).ask(&format!("RPUSH q{queue}{elements}")), "40"));
+        (0..8).for_each(|queue| assert_eq!(run.server.redis().ask(&format!("RPUSH q{queue}{elements}")), "40"));
         let moves: Vec<_> = (0..8).map(|queue| format!("LMOVE q{queue} q{} LEFT RIGHT", (queue + 1) % 8)).collect();
         let repeat = |commands: &dyn Fn(usize) -> String| {
-            let mut client = connect(&run.server);
+            let mut client = run.server.redis();
             (0..).take_while(|_| !is_done.load(SeqCst)).for_each(|round| _ = client.ask(&commands(round)));
         };
         let copies = std::thread::scope(|scope| {
@@ -427,7 +423,7 @@ fn a_backup_is_of_one_moment() {
         for copy in copies.map(Option::unwrap) {
             tool("check", &copy, None).unwrap();
             let restored = copy.start(options);
-            let mut client = connect(&restored.server);
+            let mut client = restored.server.redis();
             let lengths = (0..8).map(|queue| client.ask(&format!("LLEN q{queue}")).parse::<usize>().unwrap());
             assert_eq!(lengths.sum::<usize>(), 8 * 40);
             assert_eq!(client.ask(&format!("MGET{}", keys(16))), vec![client.ask("GET k0"); 16].join(" "));
@@ -440,7 +436,7 @@ fn kill_during(options: &str, requests: &str, check: impl Fn(&mut Redis, usize))
     let site = Site::new();
     for round in 0..=12 {
         let run = site.start(options);
-        check(&mut connect(&run.server), round);
+        check(&mut run.server.redis(), round);
         let mut client = run.server.connect();
         let mut stream = client.stream.try_clone().unwrap();
         std::thread::scope(|scope| {
@@ -483,7 +479,7 @@ fn a_crash_keeps_a_beginning_of_the_commands_on_all_cores() {
     let site = Site::new();
     for round in 0..=10 {
         let run = site.start("--cores 4 --durability everysec");
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         if round > 0 {
             let lengths = (0..8).map(|queue| client.ask(&format!("LLEN q{queue}")).parse::<usize>().unwrap());
             assert_eq!(lengths.sum::<usize>(), 40, "round {round}");
@@ -529,7 +525,7 @@ fn a_crash_in_always_keeps_a_beginning_of_the_unanswered_commands() {
 fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
     let site = Site::new();
     let run = site.start(ALWAYS_ON_FOUR);
-    let mut client = connect(&run.server);
+    let mut client = run.server.redis();
     let syncs_of_writes = |client: &mut Redis| {
         let before: u64 = run.stat("syncs").parse().unwrap();
         (0..20).for_each(|number| assert_eq!(client.ask(&format!("SET k{number} 1")), "OK"));
@@ -542,7 +538,7 @@ fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
     assert_eq!(syncs_of_writes(&mut client), 1);
     assert_eq!(client.ask(&mset(16, "2")), "OK");
     drop(run);
-    assert_eq!(connect(&site.start(ALWAYS_ON_FOUR).server).ask(&format!("MGET{}", keys(16))), ["2"; 16].join(" "));
+    assert_eq!(site.start(ALWAYS_ON_FOUR).server.redis().ask(&format!("MGET{}", keys(16))), ["2"; 16].join(" "));
 }
 
 /// A start goes back to the last complete epoch, so no write counts as synced before its epoch is complete.
@@ -552,7 +548,7 @@ fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
     let site = Site::new();
     for round in 0..12 {
         let run = site.start("--cores 4 --durability everysec");
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         assert_eq!(client.ask("DBSIZE"), (3 * round).to_string());
         for number in 3 * round..3 * round + 3 {
             assert!(client.ask(&format!("SET k{number} 1; WAITAOF 1 0 0")).ends_with("1 0"));
@@ -574,7 +570,7 @@ fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
     let site = Site::new();
     for round in 0..6 {
         let run = site.start(OPTIONS);
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         (0..2).for_each(|_| _ = client.ask(&format!("{}; WAITAOF 1 0 0", mset(16, "first"))));
         let end = Instant::now() + Duration::from_millis(30 + 3 * round);
         // Long values leave for the disk before their epoch ends.
@@ -588,7 +584,7 @@ fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
         of_others().for_each(|path| fs::remove_file(path).unwrap());
         crashed.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
         let run = site.start(OPTIONS);
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         assert!(client.ask(&format!("MGET{}", keys(16))) == vec![client.ask("GET k0"); 16].join(" "), "round {round}");
     }
 }
@@ -598,7 +594,7 @@ fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
 fn a_script_tracks_the_keys_that_it_reads() {
     for cores in [1, 4] {
         let server = start(&format!("--cores {cores}"));
-        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| server.redis());
         let id = listener.ask("CLIENT ID");
         listener.ask("SUBSCRIBE __redis__:invalidate");
         assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
@@ -618,7 +614,7 @@ fn a_script_tracks_the_keys_that_it_reads() {
 fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
     for cores in [1, 4] {
         let server = start(&format!("--cores {cores}"));
-        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| server.redis());
         let id = listener.ask("CLIENT ID");
         listener.ask("SUBSCRIBE __redis__:invalidate");
         assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
@@ -640,7 +636,7 @@ fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
 fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
     for options in ["--cores 1", "--cores 4", "--cores 4 --io epoll"] {
         let server = start(options);
-        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| server.redis());
         let id = listener.ask("CLIENT ID");
         listener.ask("SUBSCRIBE __redis__:invalidate");
         assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
@@ -658,7 +654,7 @@ fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
 #[test]
 fn bit_commands_check_the_options_of_an_absent_key() {
     let server = start("--cores 1");
-    let (mut client, no_integer) = (connect(&server), "ERR value is not an integer or out of range");
+    let (mut client, no_integer) = (server.redis(), "ERR value is not an integer or out of range");
     assert_eq!(client.ask("BITCOUNT k 0 -1 BIT; BITPOS k 0 5 9; BITPOS k 1 5"), "0; 0; -1");
     assert_eq!(client.ask("BITCOUNT k a b; BITPOS k 1 a"), [no_integer; 2].join("; "));
     assert_eq!(client.ask("BITCOUNT k 0 1 WORD; BITPOS k 1 0 1 WORD"), ["ERR syntax error"; 2].join("; "));
@@ -667,10 +663,10 @@ fn bit_commands_check_the_options_of_an_absent_key() {
 #[test]
 fn clients_are_killed_by_their_age() {
     let server = start("--cores 2");
-    let [mut old, mut operator] = [(); 2].map(|()| connect(&server));
+    let [mut old, mut operator] = [(); 2].map(|()| server.redis());
     assert_eq!(old.ask("CLIENT KILL MAXAGE 0; CLIENT KILL MAXAGE 1000"), "ERR maxage should be greater than 0; 0");
     std::thread::sleep(Duration::from_millis(2100));
-    let mut young = connect(&server);
+    let mut young = server.redis();
     assert_eq!([young.ask("PING"), operator.ask("CLIENT KILL MAXAGE 2"), young.ask("PING")], ["PONG", "1", "PONG"]);
     assert_eq!(old.answer(), "closed");
 }

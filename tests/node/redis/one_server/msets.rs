@@ -2,7 +2,7 @@
 //!
 //! Lives here: pairs that are too long, and a full node. Not here: an `MSET` beside other clients (`one_server`).
 
-use super::{connect, start};
+use super::start;
 
 /// Symptom: an MSET with a value that was too long stored its other keys. Cause: each core judged its own pairs. Cure: the client's core does.
 #[test]
@@ -10,7 +10,7 @@ fn an_mset_with_a_pair_that_is_too_long_stores_nothing() {
     let (long_value, long_key) = ("v".repeat(2 << 20), "k".repeat(100_000));
     for options in ["--cores 1", "--cores 4"] {
         let server = start(options);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         for (pair, place) in
             [["c", &long_value], [&long_key, "v"]].into_iter().flat_map(|pair| [0, 1, 2].map(|place| (pair, place)))
         {
@@ -29,7 +29,7 @@ fn an_mset_with_a_pair_that_is_too_long_stores_nothing() {
 fn msets_that_fill_a_node_are_stored_whole_or_not_at_all() {
     for (options, database) in [("--cores 1 -M", 0), ("--cores 4 -M", 0), ("--cores 4 --database 1=keep", 1)] {
         let server = start(&format!("-m 16 {options}"));
-        let (mut client, value) = (connect(&server), "v".repeat(1000));
+        let (mut client, value) = (server.redis(), "v".repeat(1000));
         assert_eq!(client.ask(&format!("SELECT {database}")), "OK");
         let keys = |round: usize| (0..50).map(move |number| format!(" {round}:{number}"));
         let mset = |round| keys(round).fold("MSET".to_string(), |command, key| format!("{command}{key} {value}"));

@@ -11,7 +11,7 @@ use support::random::Random;
 use support::redis::Redis;
 use support::wait::until;
 
-use super::{connect, start, start_with_shard_ports};
+use super::{start, start_with_shard_ports};
 use crate::disk::folder::Site;
 use crate::flash::FlashFile;
 use crate::redis::key_of;
@@ -25,7 +25,7 @@ pub(super) fn statistic(client: &mut Redis, name: &str) -> u64 {
 fn transactions_scripts_and_pops_need_no_transaction_thread() {
     let site = Site::new();
     let node = site.start("--cores 4 --durability everysec --maxmemory 64mb");
-    let [mut client, mut waiter, mut listener] = [(); 3].map(|()| connect(&node.server));
+    let [mut client, mut waiter, mut listener] = [(); 3].map(|()| node.server.redis());
     // Clients that concern other keys change nothing.
     waiter.send("BLPOP elsewhere 0");
     listener.ask("CONFIG SET notify-keyspace-events Ex; SUBSCRIBE news");
@@ -77,7 +77,7 @@ fn cold_values_of_another_database_send_no_script_to_the_thread() {
 fn only_a_cold_value_before_its_first_write_sends_a_script_to_the_thread() {
     let file = FlashFile::new();
     let node = file.start_cold(&["--cores", "4"]);
-    let mut client = connect(&node);
+    let mut client = node.redis();
     client.ask(&super::mset(8, "cold"));
     until(|| client.ask(&format!("EXISTS{}; INFO flash", super::keys(8))).contains("flash_values:8"));
     let mut run = |script: &str, answer: &dyn Fn(usize) -> String| {
@@ -99,7 +99,7 @@ fn a_script_that_builds_names_runs_on_the_cores_beside_an_upstream() {
     source.put("u:cached", "7");
     source.put("u:other", "8");
     let server = start(&format!("--cores 4 --upstream {}", source.option("u:")));
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask("GET u:cached"), "7");
     let script =
         "redis.call('set', 'k' .. 0, 1) return {redis.call('get', 'u:' .. 'cached'), redis.call('get', 'u:' .. 'other')}";
@@ -109,7 +109,7 @@ fn a_script_that_builds_names_runs_on_the_cores_beside_an_upstream() {
     });
     assert_eq!(source.count("GET", "u:other"), 0);
     // A script's write supersedes the load that is under way.
-    let mut reader = connect(&server);
+    let mut reader = server.redis();
     source.close_gate();
     reader.send("GET u:other");
     source.await_count("GET", "u:other", 1);
@@ -122,7 +122,7 @@ fn a_script_that_builds_names_runs_on_the_cores_beside_an_upstream() {
 #[test]
 fn messages_and_events_need_no_thread() {
     let server = start("--cores 4");
-    let [mut client, mut listener] = [(); 2].map(|()| connect(&server));
+    let [mut client, mut listener] = [(); 2].map(|()| server.redis());
     client.ask("CONFIG SET notify-keyspace-events E$");
     listener.ask("PSUBSCRIBE *");
     until(|| {
@@ -140,7 +140,7 @@ fn messages_and_events_need_no_thread() {
 fn an_upstream_for_other_keys_tears_no_command() {
     let site = Site::new();
     let server = start(&format!("--cores 4 --upstream img:=file://{}/", site.root.display()));
-    let [mut writers, mut readers] = [(); 2].map(|()| [(); 4].map(|()| connect(&server)));
+    let [mut writers, mut readers] = [(); 2].map(|()| [(); 4].map(|()| server.redis()));
     for round in 0..500 {
         for (index, (writer, reader)) in writers.iter_mut().zip(&mut readers).enumerate() {
             let value = format!("{round}.{index}");
@@ -167,7 +167,7 @@ fn numbered(word: &str, number: &str) -> String {
 #[test]
 fn a_transaction_tells_the_idle_time_of_keys_and_leaves_it() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask(&super::mset(8, "v"));
     let asks: String = (0..8).map(|number| format!("OBJECT IDLETIME k{number}; ")).collect();
     let are_idle = |client: &mut Redis| {
@@ -181,7 +181,7 @@ fn a_transaction_tells_the_idle_time_of_keys_and_leaves_it() {
 #[test]
 fn a_watch_that_begins_right_after_a_discarded_one_holds() {
     let server = start("--cores 4");
-    let [mut client, mut other] = [(); 2].map(|()| connect(&server));
+    let [mut client, mut other] = [(); 2].map(|()| server.redis());
     for _ in 0..100 {
         client.ask("WATCH a; MULTI; NONSENSE; EXEC; WATCH b");
         other.ask("SET b 1; DEL b");
@@ -200,7 +200,7 @@ fn a_script_neither_sees_nor_shows_a_part_of_a_command() {
     let is_over = AtomicBool::new(false);
     let mset = |value: &str| (0..8).fold("MSET".to_string(), |line, n| format!("{line} k{n} {value}"));
     let work = |seed: u64| {
-        let (mut client, mut random) = (connect(&server), Random(seed));
+        let (mut client, mut random) = (server.redis(), Random(seed));
         while !is_over.load(Relaxed) {
             let value = random.below(1_000_000).to_string();
             match random.below(12) {
@@ -227,7 +227,7 @@ fn a_script_neither_sees_nor_shows_a_part_of_a_command() {
         }
         is_over.store(true, Relaxed);
     });
-    assert_ne!(statistic(&mut connect(&server), "scripts_on_all_cores"), 0);
+    assert_ne!(statistic(&mut server.redis(), "scripts_on_all_cores"), 0);
 }
 
 /// Symptom: the message of a later script came first. Cause: the engines were given back before the messages were sent, and a core
@@ -236,7 +236,7 @@ fn a_script_neither_sees_nor_shows_a_part_of_a_command() {
 #[ignore = "slow"]
 fn messages_keep_the_order_of_scripts_on_the_cores_and_on_the_thread() {
     let server = start("--cores 4");
-    let (mut listener, mut clients) = (connect(&server), [(); 8].map(|()| connect(&server)));
+    let (mut listener, mut clients) = (server.redis(), [(); 8].map(|()| server.redis()));
     let on_cores = "return redis.call('publish', 'news', redis.call('incr', 'k' .. 0))";
     let on_thread = "return redis.call('publish', 'news', redis.call('in' .. 'cr', 'k' .. 0))";
     listener.ask("SUBSCRIBE news");
@@ -252,7 +252,7 @@ fn messages_keep_the_order_of_scripts_on_the_cores_and_on_the_thread() {
 #[test]
 fn a_script_serves_blocked_clients_and_subscribers() {
     let server = start("--cores 4");
-    let [mut client, mut waiter, mut listener] = [(); 3].map(|()| connect(&server));
+    let [mut client, mut waiter, mut listener] = [(); 3].map(|()| server.redis());
     let script = "redis.call('rpush', 'q' .. ARGV[1], 'job') return redis.call('publish', 'news', ARGV[1])";
     listener.ask("SUBSCRIBE news");
     for queue in (0..8).map(|number| number.to_string()) {
@@ -269,7 +269,7 @@ fn a_script_serves_blocked_clients_and_subscribers() {
 #[ignore = "slow"]
 fn a_script_that_is_long_before_a_write_takes_effect_once_and_can_be_killed() {
     let server = start("--cores 4");
-    let [mut client, mut listener, mut operator] = [(); 3].map(|()| connect(&server));
+    let [mut client, mut listener, mut operator] = [(); 3].map(|()| server.redis());
     let script =
         "redis.call('publish', 'news', ARGV[1]) for _ = 1, tonumber(ARGV[1]) do end return redis.call('incr', 'k' .. 0)";
     listener.ask("SUBSCRIBE news");

@@ -9,7 +9,7 @@ use support::random::Random;
 use support::redis::Redis;
 
 use super::multi_core::statistic;
-use super::{connect, start};
+use super::start;
 use crate::disk::folder::Site;
 
 /// Runs each of its arguments as a command, whose words have commas between them. `many` stands for enough words to make a
@@ -68,7 +68,7 @@ fn with_nodes(compare: impl FnOnce(&mut [Redis; 4])) {
     let site = Site::new();
     let logged = site.start("--cores 4 --durability everysec");
     let [alone, bare, copying] = ["--cores 1", "--cores 4", "--cores 4 --crossing read"].map(start);
-    compare(&mut [&alone, &bare, &logged.server, &copying].map(connect));
+    compare(&mut [&alone, &bare, &logged.server, &copying].map(|server| server.redis()));
 }
 
 #[track_caller]

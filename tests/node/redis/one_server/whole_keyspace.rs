@@ -12,7 +12,7 @@ use support::node::{Client, Node};
 use support::redis::Redis;
 use support::wait::until;
 
-use super::{connect, keys, mset, start, start_with_shard_ports};
+use super::{keys, mset, start, start_with_shard_ports};
 use crate::disk::folder::{Site, array};
 use crate::redis::key_of;
 
@@ -34,10 +34,10 @@ fn expect_whole_flushes(options: &str) {
     let (server, is_done) = (start(options), AtomicBool::new(false));
     let counts = std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut writer = connect(&server);
+            let mut writer = server.redis();
             std::iter::repeat(mset(16, "v")).take_while(|_| !is_done.load(SeqCst)).for_each(|mset| _ = writer.ask(&mset));
         });
-        let mut client = connect(&server);
+        let mut client = server.redis();
         let flushes = ["FLUSHALL", "FLUSHDB", "SELECT 1; SET other 1; SELECT 0; FLUSHDB"].into_iter().cycle();
         let counts: Vec<String> = flushes.take(300).map(|flush| client.ask(&format!("{flush}; DBSIZE"))).collect();
         is_done.store(true, SeqCst);
@@ -48,7 +48,7 @@ fn expect_whole_flushes(options: &str) {
 
 /// Runs `check` while another client repeats these commands.
 fn beside(server: &Node, commands: &[String], check: impl FnOnce(&mut Redis) + Send) {
-    let (mut writer, mut client) = (connect(server), connect(server));
+    let (mut writer, mut client) = (server.redis(), server.redis());
     std::thread::scope(|scope| {
         let checking = scope.spawn(|| check(&mut client));
         while !checking.is_finished() {
@@ -74,7 +74,7 @@ fn fill_others(client: &mut Redis) {
 #[ignore = "slow"]
 fn a_walk_over_a_large_database_meets_all_keys_of_an_mset_or_none() {
     let server = start("--cores 4");
-    fill_others(&mut connect(&server));
+    fill_others(&mut server.redis());
     beside(&server, &[mset(10, "v"), format!("DEL{}", keys(10))], |client| {
         expect_either(client, 300, "DBSIZE", ["25000", "25010"]);
         expect_either(client, 30, "KEYS k*", ["", keys(10).trim_start()]);
@@ -86,8 +86,8 @@ fn a_walk_over_a_large_database_meets_all_keys_of_an_mset_or_none() {
 #[ignore = "slow"]
 fn a_flush_of_a_large_database_beside_another_is_of_one_instant() {
     let server = start("--cores 4");
-    assert_eq!(connect(&server).ask("SELECT 1; SET kept 1"), "OK; OK");
-    let (mut client, mut reader) = (connect(&server), connect(&server));
+    assert_eq!(server.redis().ask("SELECT 1; SET kept 1"), "OK; OK");
+    let (mut client, mut reader) = (server.redis(), server.redis());
     let exists: String = (0..100).fold("EXISTS".into(), |command, number| format!("{command} other{number}"));
     for _ in 0..3 {
         fill_others(&mut client);
@@ -113,7 +113,7 @@ fn nothing_comes_between_the_counts_of_a_script_or_transaction() {
 #[ignore = "slow"]
 fn a_scan_and_a_random_key_see_no_step_of_a_transaction() {
     let server = start("--cores 4");
-    assert_eq!(connect(&server).ask("SET a 1"), "OK");
+    assert_eq!(server.redis().ask("SET a 1"), "OK");
     beside(&server, &["MULTI; RENAME a step; TIME; TIME; RENAME step a; EXEC".into()], |client| {
         expect_either(client, 300, "RANDOMKEY", ["a"; 2]);
         expect_either(client, 300, "SCAN 0 COUNT 1000", ["0 a"; 2]);
@@ -123,7 +123,7 @@ fn a_scan_and_a_random_key_see_no_step_of_a_transaction() {
 #[test]
 fn a_random_key_of_a_script_follows_its_writes() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let after = |writes: &str| format!("EVAL {writes}return(redis.call('randomkey')) 0");
     assert_eq!(client.ask(&after("redis.call('set','k0',1)")), "k0");
     assert_eq!(client.ask(&after("redis.call('del','k0')")), "nil");
@@ -151,7 +151,7 @@ fn commands_about_all_keys_are_refused_beside_a_long_script() {
 #[test]
 fn a_long_script_that_has_counted_the_keys_makes_all_of_them_busy() {
     let server = start("--cores 4");
-    let [mut runner, mut client] = [(); 2].map(|()| connect(&server));
+    let [mut runner, mut client] = [(); 2].map(|()| server.redis());
     assert_eq!(client.ask(&format!("{}; CONFIG SET busy-reply-threshold 1", mset(8, "v"))), "OK; OK");
     let script = "redis.call('dbsize') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('dbsize')";
     runner.send_words(&["EVAL", script, "0"]);
@@ -159,7 +159,7 @@ fn a_long_script_that_has_counted_the_keys_makes_all_of_them_busy() {
     for command in ["GET k0", "INCR n", "MGET k0 k1", &mset(16, "w")] {
         assert!(client.ask(command).starts_with("BUSY"), "{command}");
     }
-    assert_eq!([connect(&server).ask("PSUBSCRIBE go"), runner.answer()], ["psubscribe go 1", "8"]);
+    assert_eq!([server.redis().ask("PSUBSCRIBE go"), runner.answer()], ["psubscribe go 1", "8"]);
     until(|| client.ask("MGET k0 k7 k8") == "v v nil");
 }
 
@@ -175,7 +175,7 @@ fn is_busy(mut reader: Client, key: &str) -> bool {
 #[ignore = "slow"]
 fn a_flush_does_not_take_the_element_of_a_blocked_client() {
     let server = start("--cores 4");
-    let (address, mut flusher, mut producer) = (server.address().to_string(), connect(&server), connect(&server));
+    let (address, mut flusher, mut producer) = (server.address().to_string(), server.redis(), server.redis());
     for round in 0..100 {
         let mut worker = Redis::waiting(&address, &format!("BLPOP q{round} 0"));
         flusher.send("FLUSHALL; FLUSHDB");
@@ -209,7 +209,7 @@ fn a_crash_keeps_a_transaction_with_a_flush_whole() {
     let transaction = format!("MULTI; FLUSHDB; {}{}; EXEC", "DBSIZE; ".repeat(200), mset(8, "v"));
     for round in 0..12 {
         let run = site.start(options);
-        let mut client = connect(&run.server);
+        let mut client = run.server.redis();
         assert_eq!(client.ask("DBSIZE"), if round == 0 { "0" } else { "8" }, "round {round}");
         assert!(client.ask(&transaction).ends_with("0 OK"));
         client.send(&[transaction.as_str(); 10].join("; "));
@@ -223,7 +223,7 @@ fn a_crash_keeps_a_transaction_with_a_flush_whole() {
 #[test]
 fn a_small_database_is_found_without_a_walk_over_a_large_one() {
     let server = start("--cores 2");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let fill = |client: &mut Redis, numbers: std::ops::Range<u32>| {
         let pairs: String = numbers.map(|number| format!(" k{number} v")).collect();
         assert_eq!(client.ask(&format!("MSET{pairs}")), "OK");
@@ -244,7 +244,7 @@ fn a_small_database_is_found_without_a_walk_over_a_large_one() {
 #[test]
 fn a_scan_passes_over_the_cores_that_have_no_key_of_its_database() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     assert_eq!(client.ask(&format!("{}; SELECT 1", mset(100, "v"))), "OK; OK");
     for batch in 0..100 {
         let pairs: String = (0..1000).map(|key| format!(" {batch}:{key} v")).collect();
@@ -257,7 +257,7 @@ fn a_scan_passes_over_the_cores_that_have_no_key_of_its_database() {
 #[test]
 fn the_size_of_a_large_database_drops_as_its_expired_keys_are_removed() {
     let server = start("--cores 4");
-    let mut client = connect(&server);
+    let mut client = server.redis();
     client.ask(&super::mset(25_000, "v"));
     client.ask(&(0..100).map(|number| format!("SET short{number} v PX 1")).collect::<Vec<_>>().join("; "));
     until(|| client.ask("DBSIZE") == "25000");

@@ -12,10 +12,6 @@ use support::wait::until;
 
 use crate::disk::folder::Site;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// Sends a blocking command, and waits until it is the only one in the table of waiters.
 fn block(worker: &mut Redis, observer: &mut Redis, command: &str) {
     worker.send(command);
@@ -26,7 +22,7 @@ fn block(worker: &mut Redis, observer: &mut Redis, command: &str) {
 fn pops_moves_and_reads_of_streams_need_no_transaction_thread() {
     let site = Site::new();
     let node = site.start("--cores 4 --durability everysec --maxmemory 64mb");
-    let [mut worker, mut producer] = [(); 2].map(|()| connect(&node.server));
+    let [mut worker, mut producer] = [(); 2].map(|()| node.server.redis());
     let loads = [
         ("BLPOP q# 100", "RPUSH q# a; LLEN q#", "1; 0", "q# a"),
         ("BRPOP high q# low 0", "MULTI; RPUSH q# a b; LLEN q#; SET s# 1; EXEC; LPOP q#", "2 2 OK; a", "q# b"),
@@ -64,7 +60,7 @@ fn blocked_moves_have_ended_before_the_next_command_of_the_pusher() {
     for options in ["--cores 4", "--cores 4 --crossing hop", "--cores 4 --durability always"] {
         let site = Site::new();
         let node = site.start(options);
-        let (address, mut producer) = (node.server.address().to_string(), connect(&node.server));
+        let (address, mut producer) = (node.server.address().to_string(), node.server.redis());
         let pushes =
             ["RPUSH a# x", "EVAL return(redis.call('rpush','a#','x')) 0", "BLMOVE new# a# LEFT LEFT 0", "RENAME new# a#"];
         for (round, push) in pushes.into_iter().cycle().take(12).enumerate() {
@@ -81,7 +77,7 @@ fn blocked_moves_have_ended_before_the_next_command_of_the_pusher() {
 #[test]
 fn many_workers_with_lists_of_their_own_are_served_in_order() {
     let server = Node::start(&["--cores", "4"]);
-    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    let (address, mut producer) = (server.address().to_string(), server.redis());
     let workers: Vec<_> =
         (0..40).map(|number| Redis::waiting(&address, &format!("BLMOVE jobs own{number} LEFT LEFT 0"))).collect();
     for (number, mut worker) in workers.into_iter().enumerate() {
@@ -94,7 +90,7 @@ fn many_workers_with_lists_of_their_own_are_served_in_order() {
 #[test]
 fn a_consumer_that_a_core_has_parked_exists_and_learns_that_its_stream_is_gone() {
     let server = Node::start(&["--cores", "4"]);
-    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    let [mut worker, mut producer] = [(); 2].map(|()| server.redis());
     for number in 0..8 {
         producer.ask(&format!("XGROUP CREATE s{number} g $ MKSTREAM"));
         block(&mut worker, &mut producer, &format!("XREADGROUP GROUP g new BLOCK 0 STREAMS s{number} >"));
@@ -107,7 +103,7 @@ fn a_consumer_that_a_core_has_parked_exists_and_learns_that_its_stream_is_gone()
 fn a_pop_is_told_after_its_push_and_survives_a_restart() {
     let (site, options) = (Site::new(), "--cores 4 --durability everysec --redis_config notify-keyspace-events=Kl");
     let node = site.start(options);
-    let [mut worker, mut producer, mut listener] = [(); 3].map(|()| connect(&node.server));
+    let [mut worker, mut producer, mut listener] = [(); 3].map(|()| node.server.redis());
     listener.ask("PSUBSCRIBE __keyspace*");
     for number in 0..20 {
         block(&mut worker, &mut producer, &format!("BLPOP q{number} 0"));
@@ -121,7 +117,7 @@ fn a_pop_is_told_after_its_push_and_survives_a_restart() {
     assert_eq!(producer.ask("WAITAOF 1 0 0"), "1 0");
     drop(node);
     let node = site.start(options);
-    let mut client = connect(&node.server);
+    let mut client = node.server.redis();
     (0..20).for_each(|number| assert_eq!(client.ask(&format!("LRANGE q{number} 0 -1")), "left"));
 }
 
@@ -129,7 +125,7 @@ fn a_pop_is_told_after_its_push_and_survives_a_restart() {
 #[test]
 fn no_waiter_is_served_in_the_middle_of_a_transaction_of_the_thread() {
     let server = Node::start(&["--cores", "4"]);
-    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    let [mut worker, mut producer] = [(); 2].map(|()| server.redis());
     for number in 0..20 {
         block(&mut worker, &mut producer, &format!("BLPOP q{number} 0"));
         let answer = producer.ask(&format!("MULTI; RPUSH q{number} a; CONFIG GET port; LLEN q{number}; EXEC; LLEN q{number}"));
@@ -142,7 +138,7 @@ fn no_waiter_is_served_in_the_middle_of_a_transaction_of_the_thread() {
 #[test]
 fn a_key_whose_waiter_was_served_elsewhere_takes_pushes_and_new_waiters() {
     let server = Node::start(&["--cores", "4"]);
-    let [mut worker, mut producer] = [(); 2].map(|()| connect(&server));
+    let [mut worker, mut producer] = [(); 2].map(|()| server.redis());
     for round in 0..40 {
         let others: String = (0..100).map(|number| format!(" other{round}.{number}")).collect();
         block(&mut worker, &mut producer, &format!("BLPOP{others} jobs 0"));
@@ -163,7 +159,7 @@ fn cores_and_the_thread_give_each_element_to_one_waiter() {
     let server = Node::start(&["--cores", "4"]);
     let taken_count = AtomicUsize::new(0);
     let consume = |seed: u64| {
-        let (mut worker, mut random, mut taken) = (connect(&server), Random(seed), Vec::new());
+        let (mut worker, mut random, mut taken) = (server.redis(), Random(seed), Vec::new());
         worker.ask(if seed == 1 { "CLIENT TRACKING ON" } else { "PING" });
         loop {
             // Only the waits without a timeout name all queues, so a missed arrival leaves its element for ever.
@@ -185,7 +181,7 @@ fn cores_and_the_thread_give_each_element_to_one_waiter() {
     };
     let mut taken: Vec<usize> = std::thread::scope(|scope| {
         let workers: Vec<_> = (1..=8).map(|seed| scope.spawn(move || consume(seed))).collect();
-        let (mut producer, mut random) = (connect(&server), Random(9));
+        let (mut producer, mut random) = (server.redis(), Random(9));
         for element in 0..PUSHES_COUNT {
             let push = format!("RPUSH q{} {element}", random.below(4));
             producer.ask(&if random.below(8) == 0 { format!("MULTI; {push}; CONFIG GET port; EXEC") } else { push });

@@ -8,7 +8,7 @@ use support::redis_data;
 use support::redis_server::{RedisServer, Release};
 use support::stories::newer_streams::{KEYS, call, state};
 
-use super::{connect, load};
+use super::load;
 
 /// Writes each type in each encoding.
 fn fill(client: &mut Redis) {
@@ -47,7 +47,7 @@ fn copy_all(source: &mut Redis, target: &mut Redis) {
 fn every_encoding_goes_into_a_node_and_back() {
     let server = Node::start(&["--cores", "2"]);
     for redis in Release::ALL.into_iter().filter_map(|release| RedisServer::start(release, &[])) {
-        let (mut source, mut node) = (redis.connect(), connect(&server));
+        let (mut source, mut node) = (redis.connect(), server.redis());
         fill(&mut source);
         let mut expected = redis_data::read(&mut source);
         copy_all(&mut source, &mut node);
@@ -69,7 +69,7 @@ fn every_encoding_goes_into_a_node_and_back() {
 fn released_entries_and_receipts_go_into_a_node_and_back() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     let server = Node::start(&["--cores", "2"]);
-    let (mut source, mut node) = (redis.connect(), connect(&server));
+    let (mut source, mut node) = (redis.connect(), server.redis());
     load(&mut source, 4, 600);
     let (id, expected) = (source.ask("XADD s0 IDMPAUTO p * a b c d"), state(&mut source));
     copy_all(&mut source, &mut node);
@@ -96,7 +96,7 @@ fn sealed(body: &[u8], version: u16) -> Vec<u8> {
 #[ignore = "needs Redis 8"]
 fn a_refusal_names_form_and_version() {
     let server = Node::start(&["--cores", "1"]);
-    let mut node = connect(&server);
+    let mut node = server.redis();
     let mut restore = |dump: &[u8]| format!("{:?}", node.value(&[b"RESTORE", b"k", b"0", dump, b"REPLACE"]));
     for version in [1, 13, 17, 79, 81, u16::MAX] {
         assert_eq!(restore(&sealed(b"\x00\x01v", version)), "\"OK\"");
@@ -123,7 +123,7 @@ fn a_refusal_names_form_and_version() {
 #[test]
 fn our_older_payloads_are_read_and_written() {
     let server = Node::start(&["--cores", "1"]);
-    let mut node = connect(&server);
+    let mut node = server.redis();
     for line in include_str!("../../../data/formats/dumps-1.txt").lines().filter(|line| !line.starts_with('#')) {
         let [digits, commands, replies] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
         let dump: Vec<u8> =
@@ -141,7 +141,7 @@ fn stream_values_at_the_bounds_of_each_length_arrive() {
     let server = Node::start(&["--cores", "1", "--max_item_size", "4m"]);
     for release in Release::ALL {
         let Some(redis) = RedisServer::start(release, &["--sanitize-dump-payload", "yes"]) else { continue };
-        let (mut source, mut node) = (redis.connect(), connect(&server));
+        let (mut source, mut node) = (redis.connect(), server.redis());
         for length in [63, 125, 4095, 16_378, 2_097_146].into_iter().flat_map(|bound| bound - 1..=bound + 1) {
             source.call(&["XADD", &length.to_string(), "1-1", "f", &"x".repeat(length), "g", "v"]);
         }

@@ -12,10 +12,6 @@ use support::wait::until;
 
 use crate::disk::folder::Site;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// Seed 1, or as many as `STREAM_SEEDS` says.
 fn seeds() -> std::ops::RangeInclusive<u64> {
     1..=std::env::var("STREAM_SEEDS").map_or(1, |count| count.parse().unwrap())
@@ -37,7 +33,7 @@ fn random_commands_are_answered_as_by_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
     for (number, (cores, database)) in (0..).zip([("1", 0), ("3", 0), ("2", 2)]) {
         let server = Node::start(&["--cores", cores, "--database", "2=ordered"]);
-        let mut node = connect(&server);
+        let mut node = server.redis();
         node.ask(&format!("SELECT {database}"));
         seeds().for_each(|seed| newer_streams::compare(&mut redis.connect(), &mut node, 3 * seed + number, 900));
     }
@@ -77,7 +73,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
         let show = |client: &mut Redis| KEYS.map(|key| call(client, &["DUMP", key]));
         let before = {
             let run = site.start(&options);
-            let mut client = connect(&run.server);
+            let mut client = run.server.redis();
             load(&mut client, 2, 250);
             client.ask("XGROUP CREATE s0 last 0; XADD s0 9999999999999 f v; XNACK s0 last FAIL IDS 1 9999999999999 FORCE");
             if durability == "snapshot" {
@@ -86,7 +82,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
             show(&mut client)
         };
         assert!(before.iter().any(|dump| dump.bytes()[0] == 27));
-        assert_eq!(show(&mut connect(&site.start(&options).server)), before, "{durability}");
+        assert_eq!(show(&mut site.start(&options).server.redis()), before, "{durability}");
     }
 }
 
@@ -113,7 +109,7 @@ fn a_node_takes_every_command_of_an_append_only_file() {
         let path = redis.folder.path().join(format!("appendonlydir/appendonly.aof.{file}.aof"));
         let commands = commands_of(&std::fs::read(path).unwrap());
         assert!(expected.iter().all(|word| commands.iter().flatten().any(|found| found == word.as_bytes())), "{file}");
-        let mut node = connect(&server);
+        let mut node = server.redis();
         node.ask("FLUSHALL");
         for words in commands.iter().filter(|words| ![&b"SELECT"[..], b"MULTI", b"EXEC"].contains(&&words[0][..])) {
             let reply = node.value(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
