@@ -562,11 +562,13 @@ pub(super) fn await_control(
 #[inline]
 pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
     let kind = Kind::of(framing.head.door(), &command.verb);
-    Sent { kind, hash: (command.key.hash >> 32) as u32, ns: context.ns }
+    let number = context.number_of(&command.verb, &framing.head) as u16;
+    Sent { kind, number, hash: (command.key.hash >> 32) as u32, ns: context.ns }
 }
 
 /// The same for a plain request.
 #[inline(always)]
 pub(super) fn sent_plain(request: &protocol::fast_path::Request<'_>, key: &Key<'_>, context: &Context) -> Sent {
-    Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }
+    let number = context.number_of(&request.command(*key).verb, &request.framing.head) as u16;
+    Sent { kind: request.kind(), number, hash: (key.hash >> 32) as u32, ns: context.ns }
 }

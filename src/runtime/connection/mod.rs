@@ -500,10 +500,13 @@ impl Connection {
         }
     }
 
-    /// Records the time of the command that another thread has just answered.
-    pub(super) fn time_control(&self, context: &mut Context) {
+    /// Records the time and the failure of the command that another thread has just answered.
+    pub(super) fn count_control(&self, answer: &Buffer, context: &mut Context) {
         if let Some(&ClientState { timed_command: Some(number), control_request: (_, asked_ns), .. }) = self.client() {
             context.commands.add_sample(number.into(), context.ns.saturating_sub(asked_ns));
+            if answer.bytes.starts_with(b"-") {
+                context.commands.fail(number.into());
+            }
         }
     }
 

@@ -327,7 +327,8 @@ impl Core {
         }
         *starved_since = None;
         if !is_counted {
-            context.commands.count(number, reply.is_error());
+            // The client's core counts a failure, when it places the reply.
+            context.commands.count(number, false);
         }
         self.scratch.clear();
         protocol::encode(framing, command.key.bytes, &reply, &mut self.scratch);

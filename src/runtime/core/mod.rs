@@ -459,10 +459,11 @@ impl Core {
             ReplyBytes::Carried(buffer) => &buffer.bytes[..],
         };
         // Only a RESP error begins with `-`.
-        if let [b'-', line @ ..] = front {
-            self.context.commands.count_error(line);
-        }
+        let has_failed = front.strip_prefix(b"-").inspect(|line| self.context.commands.count_error(line)).is_some();
         if let Some(sent) = connection.fill(ticket.slot, bytes) {
+            if has_failed {
+                self.context.commands.fail(sent.number.into());
+            }
             self.context.end_wait(sent, connection.descriptor);
         }
         if self.to_flush.last() != Some(&ticket.connection) {
@@ -520,7 +521,7 @@ impl Core {
         if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
             && connection.generation == ticket.generation
         {
-            connection.time_control(&mut self.context);
+            connection.count_control(&answer, &mut self.context);
             let reply = connection.end_control(answer, close);
             self.hold_for_control(ticket.connection);
             self.place(ticket, reply);

@@ -299,10 +299,12 @@ impl Executor<'_> {
             scratch.clear();
             engine.set_writer(entry.ticket.descriptor);
             let admitted = entry.admitted_database.map(|database| engine.begin_admitted(database));
-            let has_failed = execute_on(engine, batch.plain_request(entry), &request, self.now, self.counters, scratch);
+            let is_done = execute_on(engine, batch.plain_request(entry), &request, self.now, self.counters, scratch);
             admitted.into_iter().for_each(|admitted| engine.end_admitted(admitted));
-            let Some(has_failed) = has_failed else { break };
-            self.commands.count(Context::number_in(self.options, &command.verb, &request.framing.head), has_failed);
+            if !is_done {
+                break;
+            }
+            self.commands.count(Context::number_in(self.options, &command.verb, &request.framing.head), false);
             if batch.has_event_slots && entry.writes {
                 self.shared.tell_write(self.channels, batch.target, engine.take_events());
             }
@@ -312,7 +314,7 @@ impl Executor<'_> {
     }
 }
 
-/// Executes a request on a borrowed engine, and writes its reply. Returns whether that is an error; `None` if the request is `Busy`.
+/// Executes a request on a borrowed engine, and writes its reply. False if the request is `Busy`.
 #[inline(always)]
 fn execute_on(
     engine: &mut Engine,
@@ -321,19 +323,19 @@ fn execute_on(
     now: Timestamp,
     counters: &mut Counters,
     output: &mut Buffer,
-) -> Option<bool> {
+) -> bool {
     if let Some(plain) = plain
         && fast_execute::execute_on(engine, &plain, &command.key.stored(&mut KeyScratch::new()), now, counters, output).is_ok()
     {
-        return Some(false);
+        return true;
     }
     let reply = engine.execute(command, now);
     if let Reply::Busy = reply {
-        return None;
+        return false;
     }
     counters.record(&command.verb, &reply);
     protocol::encode(framing, command.key.bytes, &reply, output);
-    Some(reply.is_error())
+    true
 }
 
 /// The most requests of batches in one loan: about ten microseconds. More are worth a wake-up.

@@ -6,10 +6,6 @@ use support::node::Node;
 use support::redis::Redis;
 use support::wait::until;
 
-fn connect(server: &Node) -> Redis {
-    Redis::connect(&server.address().to_string())
-}
-
 /// How often a command was executed, and how often it has failed.
 fn counts(client: &mut Redis, name: &str) -> [u64; 2] {
     let info = client.ask("INFO commandstats");
@@ -22,7 +18,7 @@ fn counts(client: &mut Redis, name: &str) -> [u64; 2] {
 fn a_command_that_waits_counts_once_and_so_do_its_keys() {
     for cores in ["1", "3"] {
         let server = Node::start(&["--cores", cores]);
-        let [mut admin, mut one, mut other] = [(); 3].map(|()| connect(&server));
+        let [mut admin, mut one, mut other] = [(); 3].map(|()| server.redis());
         assert_eq!(admin.ask("XGROUP CREATE s g $ MKSTREAM"), "OK");
         one.send("BLPOP a b 0");
         other.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >");
@@ -39,7 +35,7 @@ fn a_command_that_waits_counts_once_and_so_do_its_keys() {
 #[test]
 fn exec_counts_wherever_its_keys_lie() {
     let server = Node::start(&["--cores", "3"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     for key in 0..8 {
         client.ask(&format!("MULTI; INCR {key}; EXEC; MULTI; INCR {key}; INCR other; EXEC"));
     }
@@ -49,7 +45,7 @@ fn exec_counts_wherever_its_keys_lie() {
 #[test]
 fn the_commands_of_scripts_count_wherever_these_run() {
     let server = Node::start(&["--cores", "3"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     for key in ["a", "b", "c", "d"] {
         for name in ["KEYS[1]", "'n' .. KEYS[1]"] {
             let script = format!("for _ = 1, 2 do redis.call('incr', {name}) end redis.pcall('llen', {name})");
@@ -61,9 +57,27 @@ fn the_commands_of_scripts_count_wherever_these_run() {
     assert_eq!(counts(&mut client, "incr"), [0, 0]);
 }
 
+/// Symptom: `failed_calls` lacked the errors of commands that another thread or an ordered group had executed.
+#[test]
+fn a_failure_counts_once_wherever_its_command_runs() {
+    for (options, database) in
+        [("--cores 1", 0), ("--cores 4", 0), ("--cores 4 --crossing hop", 0), ("--database 1=ordered", 1)]
+    {
+        let server = Node::start(&options.split(' ').collect::<Vec<_>>());
+        let mut client = server.redis();
+        client.ask(&format!("SELECT {database}"));
+        for key in 0..8 {
+            let other = if database == 0 { "other".into() } else { format!("{{{key}}}other") };
+            client.ask(&format!("RPUSH {key} a; GET {key}; INCR {key}; SUNION {other} {key}; EVAL error() 2 {other} {key}"));
+        }
+        let names = ["rpush", "get", "incr", "sunion", "eval"];
+        assert_eq!(names.map(|name| counts(&mut client, name)), [[8, 0], [8, 8], [8, 8], [8, 8], [8, 8]], "{options}");
+    }
+}
+
 #[test]
 fn command_list_has_the_names_of_commandstats() {
-    let names = connect(&Node::start(&["--cores", "1"])).ask("COMMAND LIST");
+    let names = Node::start(&["--cores", "1"]).redis().ask("COMMAND LIST");
     assert!(["get", "client", "client|list"].iter().all(|name| names.split(' ').any(|own| own == *name)), "{names}");
 }
 
@@ -80,7 +94,7 @@ fn traffic(client: &mut Redis) -> [u64; 3] {
 fn info_counts_each_read_and_each_command() {
     for options in [&["--cores", "1"][..], &["--cores", "4"], &["--cores", "4", "--crossing", "hop"]] {
         let server = Node::start(options);
-        let mut client = connect(&server);
+        let mut client = server.redis();
         assert_eq!(client.ask("HSET hash f v; SET string v"), "1; OK");
         let script = "redis.call('get',KEYS[1])redis.call('hlen',KEYS[2])redis.call('get',KEYS[3])";
         for (commands, [hits, misses, count]) in [
@@ -111,7 +125,7 @@ fn info_counts_each_read_and_each_command() {
 #[test]
 fn a_slow_script_or_transaction_on_several_cores_is_logged_once() {
     let server = Node::start(&["--cores", "4"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let script = "redis.call('del', 'k' .. 0) local start = os.clock() while os.clock() - start < 0.05 do end return 1";
     assert_eq!(client.call(&["EVAL", script, "0"]), "1");
     assert_eq!(client.ask("SLOWLOG GET").matches("EVAL redis.call('del'").count(), 1);
@@ -125,7 +139,7 @@ fn a_slow_script_or_transaction_on_several_cores_is_logged_once() {
 #[test]
 fn the_commands_of_other_threads_are_timed() {
     let server = Node::start(&["--cores", "4", "--crossing", "read"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     let script = "local start = os.clock() while os.clock() - start < 0.05 do end return redis.call('exists', unpack(KEYS))";
     assert_eq!(client.call(&["EVAL", script, "6", "a", "b", "c", "d", "e", "f"]), "0");
     assert!(client.ask("SLOWLOG GET").contains("EVAL local start"));
@@ -148,11 +162,11 @@ fn the_commands_of_other_threads_are_timed() {
 #[test]
 fn object_freq_tells_a_hot_key_from_one_that_is_merely_used() {
     let server = Node::start(&["--cores", "3"]);
-    let mut client = connect(&server);
+    let mut client = server.redis();
     for database in [0, 5] {
         client.ask(&format!("SELECT {database}; MSET hot 1 cool 1; {}", ["GET cool"; 5].join("; ")));
         (0..300).for_each(|_| _ = client.ask(&["GET hot"; 100].join("; ")));
-        let [hot, cool] = ["hot", "cool"].map(|key| connect(&server).ask(&format!("SELECT {database}; OBJECT FREQ {key}")));
+        let [hot, cool] = ["hot", "cool"].map(|key| server.redis().ask(&format!("SELECT {database}; OBJECT FREQ {key}")));
         let [hot, cool] = [hot, cool].map(|answer| answer["OK; ".len()..].parse::<u8>().unwrap());
         assert!(hot > 30 && (1..20).contains(&cool), "database {database}: {hot} and {cool}");
     }
