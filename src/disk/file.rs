@@ -26,8 +26,9 @@ use crate::version::Version;
 /// format 1 would skip silently. Format 3 adds released entries and idempotent producers: a reader of format 2 would drop their streams.
 /// Format 4 adds the stubs of values on flash, which a reader of format 3 would skip. Format 5 adds changes that move a string's
 /// expiry, and epochs that idle logs lack: a reader of format 4 would drop those strings, and cut all logs at an old epoch.
-/// Format 6 adds long keys, which a reader of format 5 would skip.
-pub const FORMAT: u16 = 6;
+/// Format 6 adds long keys, which a reader of format 5 would skip. Format 7 adds changes of strings that have a CAS field, which a
+/// reader of format 6 would skip.
+pub const FORMAT: u16 = 7;
 
 /// The core that wrote a file, which determines the keys that the file can hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

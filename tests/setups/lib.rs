@@ -33,6 +33,8 @@ pub struct Setup {
     pub cluster_tls: bool,
     /// Redis cluster clients see the nodes as masters, and owners follow their slots.
     pub redis_cluster: bool,
+    /// Keyspace events reach the subscribers of all nodes.
+    pub ring_events: bool,
     pub flash_mb: Option<usize>,
     pub kept_database: Option<u8>,
     pub ordered_database: Option<u8>,
@@ -95,6 +97,9 @@ impl Setup {
         if self.redis_cluster {
             add(&["--placement", "slots"]);
         }
+        if self.ring_events {
+            add(&["--redis_events", "ring"]);
+        }
         if let Some(flash_mb) = self.flash_mb {
             add(&["--flash", &format!("{}:{flash_mb}m", path("flash"))]);
         }
@@ -143,6 +148,7 @@ pub const BARE: Setup = Setup {
     log: false,
     cluster_tls: false,
     redis_cluster: false,
+    ring_events: false,
     flash_mb: None,
     kept_database: None,
     ordered_database: None,

@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use super::number;
+use super::touch::Touch;
 use crate::call::{Fault, Kind};
 use crate::command::{Arithmetic, Command, Delete, Error, Get, Item, Reply, Store, StoreMode, Typing, Value, Verb};
 use crate::engine::Engine;
@@ -220,7 +221,7 @@ impl Engine {
         let header = self.log.front(location, record_bytes);
         let writes = get.touch.is_some() || get.recache.is_some();
         if writes || get.peek || (get.meta && item::is_marked(header)) {
-            return self.get_unusual(Found { place, location }, *get, now);
+            return self.get_unusual(key, Found { place, location }, *get, now);
         }
         let idle_s = item::idle_s(header, seconds);
         self.log.note_use(location, seconds);
@@ -238,7 +239,7 @@ impl Engine {
     }
 
     /// Handles a get that also writes, or that asks for the item's earlier state.
-    fn get_unusual<'e>(&'e mut self, mut found: Found, get: Get, moment: Timestamp) -> Reply<'e> {
+    fn get_unusual<'e>(&'e mut self, key: &Key<'_>, mut found: Found, get: Get, moment: Timestamp) -> Reply<'e> {
         let now = moment.seconds();
         let slot = self.index.slot(found.place);
         let before = self.item(slot, now);
@@ -253,20 +254,19 @@ impl Engine {
             let due = matches!((left_s, least_s), (Some(left), Some(least)) if left < least);
             won = before.stale || due;
         }
-        if won {
+        if let Some(exptime) = get.touch {
+            found = match self.touch_found(key, found, Touch { expiry: exptime.expiry(now), wins: won }, moment) {
+                Ok(Some(found)) => found,
+                Ok(None) => return self.get_absent(key, &get, moment),
+                Err(refusal) => return refusal.reply(),
+            };
+        } else if won {
             item::set_token_sent(self.log.header_mut(found.location));
+            self.bump_version(found.location, moment);
         }
         if !get.peek {
             self.index.touch(found.place, true);
             self.log.note_use(found.location, now);
-        }
-        if let Some(exptime) = get.touch {
-            found.location = self.set_expiry(found, exptime.expiry(now), now);
-        }
-        if get.touch.is_some() {
-            self.note_touch(found.location, moment);
-        } else if won {
-            self.bump_version(found.location, moment);
         }
         let mut item = Item { won, token_sent, fetched, idle_s, ..self.item(self.index.slot(found.place), now) };
         if get.remaining_before {
@@ -573,10 +573,13 @@ impl Engine {
         if self.log.record(found.location).typing().kind == Kind::EXPIRING_HASH {
             return Reply::Error(Error::WrongType);
         }
+        let found = match self.touch_found(key, found, Touch { expiry: exptime.expiry(seconds), wins: false }, now) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Reply::NotFound,
+            Err(refusal) => return refusal.reply(),
+        };
         self.index.touch(found.place, true);
         self.log.note_use(found.location, seconds);
-        let location = self.set_expiry(found, exptime.expiry(seconds), seconds);
-        self.note_touch(location, now);
         let item = self.item(self.index.slot(found.place), seconds);
         Reply::Touched(Item {
             client_flags: item.client_flags,

@@ -9,3 +9,4 @@ pub(super) mod memcached;
 mod number;
 pub(super) mod redis;
 mod settings;
+mod touch;

@@ -159,7 +159,7 @@ impl Long {
             copy_pages(shard, &value[EXTENT_ID_BYTES..], &mut self.joined)?;
             value = attempt.is_valid(shard).then_some(&self.joined)?;
         }
-        Some(Hit { value, client_flags: record.client_flags(), expiry: record.expiry(), cas: record.version().bits() })
+        Some(Hit { value, client_flags: record.client_flags(), expiry: record.expiry(), cas: record.cas() })
     }
 }
 
@@ -270,10 +270,10 @@ fn is_readable(shard: &Exposed, standpoint: Standpoint) -> bool {
     }
 }
 
-/// Whether a record is a string without marks or a client's CAS that does not end within a second.
+/// Whether a record is a string without marks or a grace period that does not end within a second.
 #[inline(always)]
 fn is_ordinary(record: Record<'_>, now: Seconds) -> bool {
-    !(record.is_tombstone() || record.stale() || record.token_sent() || record.cas_override().is_some())
+    !(record.is_tombstone() || record.stale() || record.token_sent() || record.grace_s() > 0)
         && record.typing().kind == Kind::STRING
         && !record.expiry().expired(Seconds(now.0.saturating_add(1)))
 }

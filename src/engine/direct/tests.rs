@@ -98,7 +98,8 @@ impl Bench {
         let length = if random.one_in(12) { 9000 } else { random.pick(&[1, 1, 100, 100, 300]) };
         let value = vec![b'0' + random.below(10) as u8; length];
         let exptime = Exptime(random.pick(&[0, 0, 3, 1000]));
-        let store = Store { exptime, client_flags: random.pick(&[0, 7, 8]), ..Store::default() };
+        let cas_new = random.pick(&[None, None, Some(5), Some(6)]);
+        let store = Store { exptime, client_flags: random.pick(&[0, 7, 8]), cas_new, ..Store::default() };
         match random.below(10) {
             0..3 => {
                 _ = self.engine.set_plain(
@@ -305,6 +306,22 @@ fn a_plain_request_stays_plain_beside_locked_and_tracked_keys() {
         [bench.engine.get_plain(&key, START).is_ok(), bench.engine.set_plain(&key, &Set::default(), START).is_ok()]
     });
     assert_eq!(are_plain, [[true, true], [true, false], [true, false], [false, false]]);
+}
+
+/// With a log or in a ring, each touched item has a CAS field.
+#[test]
+fn an_item_with_a_cas_field_takes_the_fast_paths() {
+    let (mut bench, key) = (Bench::new(16 << 20), Key::new(b"k"));
+    for (length, client_flags) in [(1, 0), (1, 7), (1000, 7)] {
+        let value = vec![b'v'; length];
+        bench.run("k", Verb::Store(Store { client_flags, cas_new: Some(5), ..Store::default() }), &value);
+        let expected = Shown { value: value.clone(), client_flags, cas: 5, expiry: Expiry::NEVER };
+        let stopped = bench.begin("k".into()).unwrap();
+        assert_eq!(bench.finish(&stopped), Some(Some(expected.clone())));
+        assert_eq!(bench.engine.get_plain(&key, START).ok().flatten().map(shown), Some(expected.clone()));
+        let version = bench.engine.set_plain(&key, &Set { value: &value, client_flags, ..Set::default() }, START).ok();
+        assert_eq!(bench.peek("k"), Some(Shown { cas: version.unwrap().bits(), ..expected }));
+    }
 }
 
 fn durability_law() {

@@ -502,9 +502,14 @@ impl Engine {
         })
     }
 
+    /// Whether replicas or a log follow the changes of items, by their versions.
+    pub(super) fn is_followed(&self) -> bool {
+        self.options.replication.is_some() || self.journal.is_on
+    }
+
     /// Gives a new version to a record that was changed in place, if replicas or a log must follow the change.
     pub(super) fn bump_version(&mut self, location: Location, now: Timestamp) {
-        if self.options.replication.is_some() || self.journal.is_on {
+        if self.is_followed() {
             self.renew(location, now);
             self.note_renewal(location);
         } else {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   0         8        12     16      18
-//!   | version | expiry | word | marks | client flags 4 B if not 0 | CAS 8 B if set by a client | type 4 B | key | value | 0..1 B |
+//!   | version | expiry | word | marks | client flags 4 B if not 0 | CAS 8 B if not the version | type 4 B | key | value | 0..1 B |
 //!
 //!   word  = value length 19 bits | has a type 1 | key length 8 bits | has client flags 1 | has CAS 1 | value is an extent 1 | tombstone 1
 //!   marks = stale 1 | token sent 1 | seconds from writing to last use 14 bits
@@ -311,7 +311,7 @@ impl<'a> Record<'a> {
         if self.word() & FLAGS_BIT != 0 { u32_at(self.bytes, HEADER_BYTES) } else { 0 }
     }
 
-    /// The CAS that a client set instead of the version.
+    /// The CAS that a client has set, or that a touch has kept, instead of the version.
     #[inline]
     pub fn cas_override(&self) -> Option<u64> {
         let word = self.word();
@@ -364,10 +364,11 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The decoded record of a readable string that lies in the record, and has no meta marks and no client's CAS.
+/// The decoded record of a readable string that lies in the record, and has no meta marks and no grace period.
 pub(in crate::engine) struct PlainRecord<'a> {
     header: &'a [u8; HEADER_BYTES],
     client_flags: u32,
+    cas: u64,
     value: &'a [u8],
 }
 
@@ -381,12 +382,16 @@ impl<'a> PlainRecord<'a> {
         if may_have_ended || Version::from_bits(u64_at(header, 0)) < fence || is_marked(header) {
             return None;
         }
-        let (word, mut rest, mut client_flags) = (u32_at(header, 12), rest, 0);
-        if word & (CAS_BIT | EXTENT_BIT | TOMBSTONE_BIT) != 0 {
-            return None;
-        }
+        let (word, mut rest, mut client_flags, mut cas) = (u32_at(header, 12), rest, 0, u64_at(header, 0));
         if word & FLAGS_BIT != 0 {
             (client_flags, rest) = (u32_at(rest, 0), &rest[4..]);
+        }
+        if word & (CAS_BIT | EXTENT_BIT | TOMBSTONE_BIT) != 0 {
+            let (field, behind) = rest.split_first_chunk().filter(|_| word & (EXTENT_BIT | TOMBSTONE_BIT) == 0)?;
+            (cas, rest) = (u64::from_le_bytes(*field), behind);
+            if grace_of(Some(cas), Version::from_bits(u64_at(header, 0))) != 0 {
+                return None;
+            }
         }
         if word & TYPE_BIT != 0 {
             // For a string with a short key, the type field holds only the milliseconds of the expiry.
@@ -394,7 +399,7 @@ impl<'a> PlainRecord<'a> {
         }
         let (own_key, rest) = rest.split_at_checked((word >> KEY_SHIFT & KEY_MASK) as usize)?;
         let value = rest.get(..(word & VALUE_MASK) as usize)?;
-        is_same_key(own_key, key).then_some(Self { header, client_flags, value })
+        is_same_key(own_key, key).then_some(Self { header, client_flags, cas, value })
     }
 
     #[inline]
@@ -411,7 +416,7 @@ impl<'a> PlainRecord<'a> {
     #[inline]
     pub fn has_shape_of(&self, set: &Set<'_>) -> bool {
         let fields = if set.client_flags != 0 { FLAGS_BIT } else { 0 };
-        self.value.len() == set.value.len() && u32_at(self.header, 12) & (FLAGS_BIT | TYPE_BIT) == fields
+        self.value.len() == set.value.len() && u32_at(self.header, 12) & (FLAGS_BIT | CAS_BIT | TYPE_BIT) == fields
     }
 
     #[inline(always)]
@@ -430,7 +435,7 @@ impl<'a> PlainRecord<'a> {
     #[inline(always)]
     pub fn item(&self, now: Seconds) -> Item<'static> {
         let (client_flags, expiry) = (self.client_flags, self.expiry());
-        Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(u64_at(self.header, 0)) }
+        Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(self.cas) }
     }
 }
 

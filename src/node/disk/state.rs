@@ -316,9 +316,9 @@ mod tests {
         let layout = Layout { cores: 1, buckets: 4096, places: vec![0], placement: Placement::Slots };
         let state = State { snapshot: Some(Snapshot { number: None, unix_s: 7, layout }), ..State::default() };
         let text = String::from_utf8(state.encode().unwrap()).unwrap();
-        assert!(text.starts_with("pbcache data 106\n") && text.contains(r#""places":[0],"placement":"slots"}"#), "{text}");
+        assert!(text.starts_with("pbcache data 107\n") && text.contains(r#""places":[0],"placement":"slots"}"#), "{text}");
         assert_eq!(State::decode(text.as_bytes()), Ok(state));
-        assert!(State::decode(text.replace("data 106", "data 107").as_bytes()).unwrap_err().contains("newer"));
+        assert!(State::decode(text.replace("data 107", "data 108").as_bytes()).unwrap_err().contains("newer"));
     }
 
     #[test]

@@ -23,6 +23,8 @@ const COLD_OPTIONS: &str =
 const COLD_FORMAT: u16 = 4;
 /// The first format with keys above 2,048 bytes.
 const LONG_KEYS_FORMAT: u16 = 6;
+/// The first format with patches of a string that has a CAS field.
+const TOUCHED_FORMAT: u16 = 7;
 
 /// Gives a node items of every type, short and long, by every kind of record.
 fn write(server: &Node) {
@@ -50,18 +52,24 @@ fn write(server: &Node) {
         assert!(!ask(&mut client, command)[0].starts_with('-'), "{command}");
     }
     connect(server).ask("ms flagged 1 F77 E123456\r\nx\r\n", "HD\r\n");
+    client = connect(server);
+    client.ask(format!("ms touched 5000 E654321\r\n{}\r\n", "t".repeat(5000)), "HD\r\n");
+    [100, 200, 0].iter().for_each(|seconds| client.ask(format!("touch touched {seconds}\r\n"), "TOUCHED\r\n"));
 }
 
-/// The keys of a node with their ends and values. Checks the long key too, if the format has it.
+/// The keys of a node with their ends and values. Checks the long key and the touched one apart, if the format has them.
 fn read(server: &Node, format: u16) -> BTreeMap<String, Vec<String>> {
     if format >= LONG_KEYS_FORMAT {
         connect(server).ask(array("SELECT 4") + &array(&format!("GET {}", "k".repeat(65_536))), "+OK\r\n$4\r\nlong\r\n");
+    }
+    if format >= TOUCHED_FORMAT {
+        connect(server).ask("mg touched s t c\r\n", "HD s5000 t-1 c654321\r\n");
     }
     connect(server).ask("mg flagged f c\r\n", "HD f77 c123456\r\n");
     let (mut client, mut items) = (connect(server), BTreeMap::new());
     for database in 0..4 {
         ask(&mut client, &format!("SELECT {database}"));
-        for key in ask(&mut client, "KEYS *") {
+        for key in ask(&mut client, "KEYS *").into_iter().filter(|key| key != "touched") {
             let mut ask = |command: &str| ask(&mut client, &command.replace('?', &key));
             let mut value = match &*ask("TYPE ?")[0] {
                 "+hash" => sorted(ask("HGETALL ?").chunks(2).map(|pair| pair.join("=")).collect()),

@@ -77,6 +77,10 @@ impl Case<'_> {
     fn run(&self, deployment: &mut Deployment) -> Result<(), String> {
         let mut tries_count = 0;
         loop {
+            // By default a member publishes only the events of its own keys, as in Redis Cluster.
+            if self.setup.is_ring() && self.sends(&["config set notify-keyspace-events"]) {
+                *deployment = Deployment::start(Setup { ring_events: true, ..self.setup });
+            }
             let before = run::second();
             let result = self.run_once(deployment);
             // Expiry times in replies are only right within one second.
@@ -147,6 +151,8 @@ fn exemptions(setup: &Setup, database: u8) -> Vec<&'static str> {
         parts.extend(["text/admin/watch_deletions", "text/admin/stats_detail_counts", "text/admin/stats_detail_meta"]);
         // These expect that one call of SCAN ends it, but it visits one node.
         parts.extend(["resp/keys/scan.txt", "resp/streams/elsewhere"]);
+        // This one expects SWAPDB, which a ring refuses as Redis Cluster does (`cluster::redis::databases`).
+        parts.push("resp/keys/swap.txt");
     }
     if setup.redis_cluster {
         // These expect that cluster mode is off.

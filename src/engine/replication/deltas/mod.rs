@@ -165,9 +165,10 @@ impl Engine {
         }
         // Asking for the whole value is cheaper than a blocking read of a base on flash.
         let is_base = record.version() == base && !record.is_tombstone() && record.stub().is_none() && !incoming.tombstone;
-        let marks = (record.client_flags(), record.cas_override(), record.stale(), record.token_sent(), record.typing().kind);
-        let theirs = (incoming.client_flags, incoming.cas_override, incoming.stale, incoming.token_sent, incoming.typing.kind);
-        if !is_base || marks != theirs || incoming.expiry.expired(seconds) {
+        let marks = (record.client_flags(), record.stale(), record.token_sent(), record.typing().kind);
+        let theirs = (incoming.client_flags, incoming.stale, incoming.token_sent, incoming.typing.kind);
+        let takes_cas = incoming.typing.kind == Kind::STRING || record.cas_override() == incoming.cas_override;
+        if !is_base || marks != theirs || !takes_cas || incoming.expiry.expired(seconds) {
             return None;
         }
         if self.log.lacks_large(location) || !self.takes_copies() {

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A write announces its patch before it gives the string a new version, and the journal takes the patch in place of the whole value. A write
-//! that changes flags or marks announces none. A new expiry is an empty patch: the record or frame around the patches has the expiry.
+//! that changes flags or marks announces none. A new expiry is an empty patch: the record or frame around the patches has the expiry,
+//! and the CAS value.
 //!
 //! Lives here: announcing and applying patches, and their bytes.
 //! Not here: which whole copy in the log they build on (`engine::disk::chains`).
@@ -14,7 +15,6 @@ use crate::call::Kind;
 use crate::command::{Replica, Typing, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
 use crate::engine::store::segment::Location;
-use crate::engine::store::splice::has_meta_marks;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Engine, Merge};
 use crate::limits::{self, PATCHED_BYTES_MIN};
@@ -78,7 +78,7 @@ impl Engine {
         let (Source::Append(tail), Some(Found { location, .. })) = (write.source, write.found) else { return false };
         let record = self.log.record(location);
         let is_alike = (record.client_flags(), record.typing().kind) == (write.client_flags, write.typing.kind);
-        let is_plain = !write.stale && !write.token_sent && write.cas_override.is_none() && write.version.is_none();
+        let is_plain = !write.stale && !write.token_sent && write.version.is_none();
         let moves_expiry = (record.expiry(), record.typing()) != (write.expiry, write.typing);
         is_alike && is_plain && self.announce_patch(location, write.hash, self.log.value(record).len(), tail, moves_expiry)
     }
@@ -112,11 +112,12 @@ impl Engine {
         }
     }
 
-    /// The length of a string, if it may be patched. It must be in memory, and lack the marks of meta commands,
-    /// which any new value clears.
+    /// The length of a string, if it may be patched. It must be in memory, and be neither stale nor won by a client: any new
+    /// value clears these marks.
     pub(in crate::engine) fn patchable_bytes(&self, location: Location) -> Option<usize> {
         let record = self.log.record(location);
-        let is_plain = record.typing().kind == Kind::STRING && !record.is_tombstone() && !has_meta_marks(record);
+        let is_plain =
+            record.typing().kind == Kind::STRING && !record.is_tombstone() && !record.stale() && !record.token_sent();
         (is_plain && record.stub().is_none()).then(|| self.log.value(record).len())
     }
 
@@ -137,7 +138,7 @@ impl Engine {
         self.apply_patches(base, patches, incoming, now).ok()?.then_some(Merge::Taken)
     }
 
-    /// Applies patches that were made elsewhere, and gives the string the version and the expiry of `change`. False if the
+    /// Applies patches that were made elsewhere, and gives the string the version, expiry and CAS of `change`. False if the
     /// string is not here, or if they do not fit it.
     pub(in crate::engine) fn apply_patches(
         &mut self,
@@ -152,11 +153,12 @@ impl Engine {
         let (record, version) = (self.log.record(found.location), change.version);
         let moves_expiry = (record.expiry(), record.typing()) != (change.expiry, change.typing);
         let has_type_field = record.typing() != Typing::default();
+        let keeps_shape = (has_type_field || change.typing.early_ms == 0) && record.cas_override() == change.cas_override;
         self.deltas.announced =
             Some(Announced { hash: base.hash, base: base.version, patches: patches.to_vec(), moves_expiry });
         // Only the first overwrite can fail, when a reader holds the value.
         let is_written = new_length == length
-            && (has_type_field || change.typing.early_ms == 0)
+            && keeps_shape
             && each(patches).all(|Patch { at, bytes }| bytes.is_empty() || self.log.overwrite(found.location, at, bytes));
         let applied = if is_written {
             let location =
@@ -179,7 +181,7 @@ impl Engine {
         applied
     }
 
-    /// Gives a string other bytes, and keeps its flags. It keeps its expiry too, or takes the version and the expiry of `change`.
+    /// Gives a string other bytes, and keeps its flags. It keeps its expiry too, or takes the version, expiry and CAS of `change`.
     /// False if the string was evicted to make room.
     pub(in crate::engine) fn rewrite(
         &mut self,
@@ -195,6 +197,7 @@ impl Engine {
             (write.client_flags, write.expiry, write.typing) = (record.client_flags(), record.expiry(), record.typing());
             if let Some(change) = change {
                 (write.version, write.expiry, write.typing) = (Some(change.version), change.expiry, change.typing);
+                write.cas_override = change.cas_override;
             }
             match self.put(&write, now) {
                 Err(Refusal::Again) => {}
@@ -238,7 +241,7 @@ mod tests {
     use crate::command::{Call, Command, Replica, Reply, Store, StoreMode, Value, Verb};
     use crate::engine::{Engine, Merge, Noted, Options, Replication};
     use crate::key::Key;
-    use crate::time::Timestamp;
+    use crate::time::{Exptime, Timestamp};
     use crate::types;
 
     const NOW: Timestamp = Timestamp { unix_ms: 1_700_000_000_000 };
@@ -259,6 +262,7 @@ mod tests {
         let framed: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
         let (verb, value) = match words[0] {
             "append" => (Verb::Store(Store { mode: StoreMode::Append, ..Store::default() }), words[2]),
+            "touch" => (Verb::Touch(Exptime(words[2].parse().unwrap())), ""),
             name => {
                 let number = types::built_in().find(&name.to_ascii_lowercase()).unwrap();
                 (Verb::Call(Call { number, writes: true, ..Call::default() }), &*framed)
@@ -266,7 +270,7 @@ mod tests {
         };
         engine.forget_changes();
         let reply = engine.execute(&Command { key: Key::new(b"k"), verb, value: Value::Bytes(value.as_bytes()) }, NOW);
-        assert!(matches!(reply, Reply::Stored(_) | Reply::Encoded(_)), "{line}: {reply:?}");
+        assert!(matches!(reply, Reply::Stored(_) | Reply::Touched(_) | Reply::Encoded(_)), "{line}: {reply:?}");
     }
 
     /// Ends a turn of `source`, gives its records to `target`, and returns the length of their values.
@@ -355,6 +359,46 @@ mod tests {
                 assert_eq!(state(&mut owner), state(&mut coordinator));
             }
             owner.verify();
+        }
+    }
+
+    /// Symptom: with a log or in a ring, a `cas` failed after a `touch` of its key. Cause: the touch gave the item a new version.
+    #[test]
+    #[cfg_attr(miri, ignore = "copies long values many times")]
+    fn a_touch_keeps_the_cas_of_every_copy_until_the_next_write() {
+        let cas = |engine: &mut Engine| {
+            let copy = engine.copy_of(&Key::new(b"k"), NOW).unwrap();
+            copy.cas_override.unwrap_or(copy.version.bits())
+        };
+        for length in [5_000, 40_000, 300_000] {
+            let [mut coordinator, mut owner, mut restarted] = [(); 3].map(|()| engine());
+            run(&mut coordinator, &format!("SETRANGE k {length} x"));
+            owner.merge(&coordinator.copy_of(&Key::new(b"k"), NOW).unwrap(), NOW);
+            let mut logged_bytes = replay(&mut coordinator, &mut restarted);
+            for line in ["touch k 100", "touch k 200", "append k y", "touch k 0", "touch k 300", "SETRANGE k 1 z", "touch k 9"]
+            {
+                let before = cas(&mut coordinator);
+                run(&mut coordinator, line);
+                let (replica, changes) = coordinator.copy_with_changes(&Key::new(b"k"), NOW).unwrap();
+                let (expiry, is_touch) = (replica.expiry, line.starts_with("touch"));
+                let merged = match changes {
+                    Some((base, patches)) => {
+                        owner.merge_changes(&Replica { value: Value::Bytes(patches), ..replica }, base, NOW)
+                    }
+                    None => (!is_touch).then(|| owner.merge(&replica, NOW)),
+                };
+                assert_eq!(merged, Some(Merge::Taken), "{line} at {length}");
+                logged_bytes += replay(&mut coordinator, &mut restarted);
+                let expected = (cas(&mut coordinator), state(&mut coordinator));
+                assert_eq!(expected.0 == before, is_touch, "{line} at {length}");
+                for engine in [&mut owner, &mut restarted] {
+                    assert!((cas(engine), state(engine)) == expected, "{line} at {length}");
+                    assert_eq!(engine.copy_of(&Key::new(b"k"), NOW).unwrap().expiry, expiry);
+                }
+            }
+            // Each SETRANGE, and the first touch after it.
+            assert_eq!(logged_bytes / length, 4);
+            [coordinator, owner, restarted].iter().for_each(Engine::verify);
         }
     }
 
