@@ -167,8 +167,9 @@ pub(in crate::cluster) fn on_answer(turn: &mut Turn<'_>, number: u32, response: 
             go_on(turn, link, (lease_ms > 0).then(|| start + lease_ms.min(limits::PEER_LEASE_MS)));
         }
         (What::Poll, _) => end(turn, link),
-        (What::Watch { permit, grant, .. }, Some(((life_ms @ 1.., _), sent_at))) => {
-            give(grant, permit.until(sent_at + life_ms))
+        (What::Watch { key_hash, permit, grant }, Some(((life_ms @ 1.., _), sent_at))) => {
+            turn.engine.note_life_of_read(key_hash, life_ms, turn.now);
+            give(grant, permit.until(sent_at + life_ms));
         }
         (What::Watch { key_hash, .. }, _) => turn.engine.invalidate_read(key_hash, 0),
         (What::Leave, _) => {}

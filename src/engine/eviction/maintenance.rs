@@ -1,7 +1,8 @@
 //! Runs the engine's background work in short ticks, so that stores need not wait for it.
 //!
 //! ```text
-//!   tick:  grow or shrink the index, free a piece of a removed structure, purge hashes, take a step of the crawl and of `expired`; then
+//!   tick:  grow or shrink the index, free a piece of a removed structure, purge hashes, invalidate expired tracked keys,
+//!          take a step of the crawl and of `expired`; then
 //!          continue the running drain
 //!          else once a second: sweep the segments for expired ones, and drain them
 //!          else give memory back to other cores    (node over its limit, or a core in need, and this one is above its share)
@@ -43,6 +44,7 @@ impl Engine {
         let has_more = self.shrink_index(now)
             | self.log.leaving.shed()
             | (!self.fields.is_empty() && self.expire_fields(now))
+            | self.listeners.expire_reads(now)
             | self.continue_crawl(now)
             | self.continue_expired(now.seconds())
             | self.sweep_covers(now)

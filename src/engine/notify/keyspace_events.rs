@@ -205,6 +205,16 @@ impl Engine {
         let mut buffer = KeyScratch::new();
         let Some(key) = Key::stored_name(name, database, &mut buffer) else { return };
         self.listeners.note_read(&key, reader, bytes_max, &self.arena, &mut self.random);
+        let record = self.slot_of(key.bytes, self.index.hash(&key)).map(|slot| self.log.record(slot.location()));
+        let item = record.filter(|record| !record.is_tombstone());
+        if let Some(at_ms) = item.and_then(|record| record.typing().deadline(record.life_end())) {
+            self.listeners.note_deadline(key.whole_hash(), at_ms);
+        }
+    }
+
+    /// Whether a key that a client has read expires by this time.
+    pub(crate) fn has_expired_reads(&self, at: Timestamp) -> bool {
+        self.listeners.has_expired_reads(at)
     }
 
     /// Remembers that a client has read a plain key of a ring, on the core that watches the key.

@@ -29,6 +29,7 @@ use crate::call::databases::records::Record;
 use crate::call::{Event, Random};
 use crate::key::{Key, database_of};
 use crate::routing::Reader;
+use crate::time::Timestamp;
 
 pub use self::tracking::{Invalidated, Wanted};
 use self::tracking::{NO_WRITER, Readers};
@@ -213,6 +214,22 @@ impl Listeners {
         if let Some(readers) = &mut self.readers {
             readers.note_read(key, reader, bytes_max, arena, random);
         }
+    }
+
+    /// See [`Readers::note_deadline`].
+    pub fn note_deadline(&mut self, key_hash: u64, at_ms: u64) {
+        if let Some(readers) = &mut self.readers {
+            readers.note_deadline(key_hash, at_ms);
+        }
+    }
+
+    pub fn has_expired_reads(&self, at: Timestamp) -> bool {
+        self.readers.as_ref().is_some_and(|readers| readers.first_expired(at).is_some())
+    }
+
+    /// See [`Readers::expire`].
+    pub fn expire_reads(&mut self, now: Timestamp) -> bool {
+        self.readers.as_mut().is_some_and(|readers| readers.expire(now))
     }
 
     /// Invalidates a key that the running command writes.

@@ -193,11 +193,20 @@ impl Engine {
     /// layer extends it. `None` if the key may not be cached.
     pub(crate) fn watch_own(&mut self, key: &Key<'_>, now: Timestamp, at: Monotonic) -> Option<Permit> {
         let life_ms = self.add_reader(key, OWN_READER, now);
+        self.note_life_of_read(key.whole_hash(), life_ms, now);
         let lease = self.near.own_lease.get_or_insert_default().clone();
         if self.options.replication.is_none() {
             lease.extend(Monotonic::NEVER);
         }
         (life_ms > 0).then(|| self.permit(lease, key.whole_hash()).until(at + life_ms))
+    }
+
+    /// Has the clients that track a key told at the end of the life that `add_reader` has returned for it, here or on another node.
+    pub(crate) fn note_life_of_read(&mut self, key_hash: u64, life_ms: u64, now: Timestamp) {
+        // Not before the expiry, or the client would read the old value again.
+        if let Some(at_ms) = life_ms.checked_add(now.unix_ms + 2 * LIFE_SLACK_MS) {
+            self.listeners.note_deadline(key_hash, at_ms);
+        }
     }
 
     pub(crate) fn own_lease(&self) -> Option<&Arc<Lease>> {

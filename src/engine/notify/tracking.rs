@@ -4,18 +4,21 @@
 //!   read --> | key | readers | --write, expiry, eviction, or a full table--> Invalidated, and the key is forgotten
 //! ```
 //!
+//! An expired item may stay in memory for long, so the table knows each key's deadline and needs no removal to report it.
+//!
 //! Lives here: the table and its memory. Not here: sending invalidations (`node::redis::tracking`).
 //! The table follows redis.io, *Client-side caching*.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::arena::{Arena, Charge, Purpose};
-use crate::call::Random;
 use crate::call::databases::records::Record;
+use crate::call::{Deadline, Random};
 use crate::key::{Key, KeyName, database_of};
 use crate::limits;
 use crate::routing::Reader;
+use crate::time::Timestamp;
 
 /// A key whose value in the caches of clients is out of date.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +49,8 @@ pub(super) struct Readers {
     entries: Vec<TrackedKey>,
     /// The index of each key's entry, by the hash of the whole key.
     places: HashMap<u64, u32, ahash::RandomState>,
+    /// The entries that have a deadline.
+    expiring: BTreeSet<Expiring>,
     /// Readers of all keys together.
     count: usize,
     /// The memory of the entries, and the amount that is charged to the memory of items.
@@ -60,6 +65,7 @@ impl Default for Readers {
             wanted: Wanted::default(),
             entries: Vec::default(),
             places: HashMap::default(),
+            expiring: BTreeSet::default(),
             count: 0,
             bytes: 0,
             charge: Charge::new(Purpose::Tracking),
@@ -74,6 +80,13 @@ struct TrackedKey {
     key: Box<[u8]>,
     /// Sorted.
     readers: Vec<Reader>,
+    deadline: Deadline,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Expiring {
+    at_ms: u64,
+    hash: u64,
 }
 
 impl Readers {
@@ -92,6 +105,34 @@ impl Readers {
         self.add(key, reader);
         self.trim(bytes_max, random);
         self.charge(arena);
+    }
+
+    /// Notes when the value of a tracked key expires. An earlier deadline stays, because some client has read that value.
+    pub fn note_deadline(&mut self, hash: u64, at_ms: u64) {
+        let Some(&place) = self.places.get(&hash) else { return };
+        let deadline = &mut self.entries[place as usize].deadline;
+        if deadline.is_some_and(|known_ms| known_ms <= at_ms) {
+            return;
+        }
+        match deadline.replace(at_ms) {
+            Some(at_ms) => _ = self.expiring.remove(&Expiring { at_ms, hash }),
+            None => self.bytes += EXPIRING_BYTES,
+        }
+        self.expiring.insert(Expiring { at_ms, hash });
+    }
+
+    /// The hash of a key whose deadline has come by this time.
+    pub fn first_expired(&self, at: Timestamp) -> Option<u64> {
+        self.expiring.first().filter(|first| first.at_ms <= at.unix_ms).map(|first| first.hash)
+    }
+
+    /// Invalidates some keys that have expired. Returns whether more have.
+    pub fn expire(&mut self, now: Timestamp) -> bool {
+        for _ in 0..EXPIRED_PER_TICK {
+            let Some(hash) = self.first_expired(now) else { return false };
+            self.invalidate_hash(hash, NO_WRITER);
+        }
+        true
     }
 
     fn charge(&mut self, arena: &Arc<Arena>) {
@@ -126,14 +167,18 @@ impl Readers {
         }
         self.places.insert(hash, self.entries.len() as u32);
         self.bytes += ENTRY_BYTES + key.bytes.len() + size_of::<Reader>();
-        self.entries.push(TrackedKey { hash, key: key.bytes.into(), readers: vec![reader] });
+        self.entries.push(TrackedKey { hash, key: key.bytes.into(), readers: vec![reader], deadline: None });
         self.count += 1;
     }
 
     /// Removes an entry, and queues an invalidation for its readers.
     fn invalidate_at(&mut self, place: u32, writer: i32) {
-        let TrackedKey { hash, key, readers } = self.entries.swap_remove(place as usize);
+        let TrackedKey { hash, key, readers, deadline } = self.entries.swap_remove(place as usize);
         self.places.remove(&hash);
+        if let Some(at_ms) = deadline {
+            self.expiring.remove(&Expiring { at_ms, hash });
+            self.bytes -= EXPIRING_BYTES;
+        }
         if let Some(moved) = self.entries.get(place as usize) {
             self.places.insert(moved.hash, place);
         }
@@ -202,5 +247,8 @@ impl Readers {
 
 /// The approximate bytes of an entry beside its key and readers.
 const ENTRY_BYTES: usize = size_of::<TrackedKey>() + 24;
+/// Bytes of a deadline in a tree whose nodes are half full.
+const EXPIRING_BYTES: usize = 2 * size_of::<Expiring>();
+const EXPIRED_PER_TICK: usize = 256;
 /// The writer of an invalidation that no client has caused.
 pub(super) const NO_WRITER: i32 = -1;

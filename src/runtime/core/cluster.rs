@@ -238,13 +238,15 @@ impl Core {
 
     /// Whether a deadline is pending, so that the core may wait for a tick but must not park.
     pub fn has_deadlines(&self) -> bool {
+        // A parked core has a turn only once a second.
+        let next_turn = self.context.now.plus_ms(1000);
         self.has_unsent_replies()
             || self.has_unconfirmed()
             || self.bridge.is_collecting()
             || !self.jobs.is_empty()
             || self.context.shard.engine.has_load_deadlines()
-            // A parked core has a turn only once a second.
-            || self.context.shard.engine.has_fields_due(self.context.now.plus_ms(1000))
+            || self.context.shard.engine.has_fields_due(next_turn)
+            || self.context.shard.engine.has_expired_reads(next_turn)
             || self.is_saving()
             || self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.is_busy(self.context.at))
     }

@@ -95,6 +95,29 @@ fn a_client_hears_of_what_it_has_read_and_of_nothing_else() {
     }
 }
 
+/// Symptom: a client kept an expired value. Cause: it was told only when the item was removed, and that may wait for its whole segment.
+#[test]
+fn a_client_hears_of_an_expiry_although_the_item_stays_in_memory() {
+    let options = ["--cores", "2"];
+    for ring in [Ring::found(&options), Ring::start(3, &options)] {
+        let mut round = 0;
+        until(|| {
+            let (keys, mut listener) = (keys(&mut round), Listener::new(&ring, 0, &["HELLO 3", "CLIENT TRACKING ON"]));
+            let (brief, lasting) = keys.split_at(9);
+            // A shorter expiry leaves an item among those that last.
+            keys.iter().for_each(|key| _ = listener.ask(&format!("SET {key} v PX 3600500")));
+            (0..40).for_each(|number| _ = listener.ask(&format!("SET other{number} v PX 3600500")));
+            brief.iter().for_each(|key| _ = listener.ask(&format!("PEXPIRE {key} 300")));
+            let values = listener.ask(&format!("MGET {}", keys.join(" ")));
+            values == ["v"; 12] && listener.hears(brief) && {
+                assert_eq!(listener.ask(&format!("EXISTS {}", brief.join(" "))), [":0"]);
+                assert_eq!(listener.ask(&format!("EXISTS {}", lasting.join(" "))), [":3"]);
+                true
+            }
+        });
+    }
+}
+
 #[test]
 fn redirect_optin_optout_and_noloop_hold_in_a_ring() {
     let (ring, mut round) = (Ring::start(2, &["--cores", "2"]), 0);
