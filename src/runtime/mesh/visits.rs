@@ -57,11 +57,11 @@ impl Offers {
         &self.places[usize::from(core.0)].turnstile
     }
 
-    /// The engine of a core, if it is offered and has no news that its owner must tell first. Only an owner ends the loads of locked keys.
+    /// The engine of a core, if it is offered and has no news that its owner must tell first.
     pub fn visit(&self, core: ShardId, now: Timestamp) -> Option<Visit<'_>> {
         let mut visit = self.begin(core)?;
         visit.loan.count_uses(now);
-        (!(visit.loan.has_news() || visit.loan.is_frozen() || visit.loan.has_upstreams())).then_some(visit)
+        (!(visit.loan.has_news() || visit.loan.is_frozen())).then_some(visit)
     }
 
     /// The engine of a core, if it is offered.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use support::mock_upstream::MockUpstream;
 use support::node::Node;
 use support::redis::Redis;
 use support::uring;
@@ -83,6 +84,17 @@ fn a_logged_write_wakes_no_core_without_changes() {
     let site = Site::new();
     let run = site.start(&format!("--cores {CORES_COUNT} --durability everysec"));
     expect_sleep(&run.server, "SET k v", Duration::from_millis(10));
+}
+
+/// Symptom: beside an upstream for other keys, a script that builds key names woke every core. Cause: the transaction thread visited no
+/// engine that had an upstream. Cure: it wakes the owner after a visit, if the upstream has work.
+#[test]
+#[ignore = "slow"]
+fn a_script_beside_an_upstream_wakes_no_core_for_other_keys() {
+    let source = MockUpstream::start();
+    let server = Node::start(&["--cores", &CORES_COUNT.to_string(), "--upstream", &source.option("u:/write=through")]);
+    let sha = server.redis().call(&["SCRIPT", "LOAD", "for i = 1, 32 do redis.call('exists', 'k' .. i) end"]);
+    expect_sleep(&server, &format!("EVALSHA {sha} 0"), Duration::from_millis(1));
 }
 
 #[test]

@@ -104,7 +104,10 @@ fn begin_visit(transactions: &Transactions, core: usize, now: Timestamp) -> Opti
 /// Ends a visit, and sends its invalidations before the writer gets its reply. The core would send them later.
 fn end_visit(transactions: &Transactions, core: usize, mut visit: Visit<'_>) {
     let changes = visit.engine().take_changes();
-    if visit.end() {
+    // Only the owner ends the loads of locked keys, and sends writes upstream.
+    let engine = visit.engine();
+    let has_upstream_work = engine.has_load_news() || engine.has_load_deadlines() || engine.is_saving();
+    if visit.end() || has_upstream_work {
         wake(transactions, core);
     }
     if let Some(changes) = changes {
