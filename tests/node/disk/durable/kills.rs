@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
+use support::node::Node;
+use support::ports::free_port;
 use support::random::Random;
 use support::wait::until;
 
@@ -150,6 +152,42 @@ fn a_queue_has_every_job() {
                 assert!(given.insert(job.parse::<u64>().unwrap()), "job {job} was given twice");
             }
         });
+    }
+}
+
+/// The two names lie in the logs of different cores, and a member of a ring keeps only a prefix of each log.
+#[test]
+#[ignore = "slow"]
+fn a_key_that_is_renamed_or_moved_has_a_name_after_a_crash() {
+    const KEYS_COUNT: usize = 8;
+    for is_member in [false, true, true, true] {
+        let (site, port, moves_count) = (Site::new(), free_port(), AtomicU64::new(0));
+        let ring = if is_member { format!(" --ringnode 127.0.0.1:{port}/id=durable") } else { String::new() };
+        let start = || Node::spawn(site.command(port, &format!("--durability everysec --cores 4{ring}")), port);
+        std::thread::scope(|scope| {
+            let server = start();
+            let mut client = Redis::connect(&server);
+            (0..KEYS_COUNT).for_each(|key| until(|| client.ask(&format!("SET k{key}:0 v; WAITAOF 1 0 0")) == "OK; 1 0"));
+            for key in 0..KEYS_COUNT {
+                let (mut client, moves_count) = (Redis::connect(&server), &moves_count);
+                scope.spawn(move || {
+                    (1..).try_for_each(|step| {
+                        let (old, new, database) = (format!("k{key}:{}", step - 1), format!("k{key}:{step}"), step % 2);
+                        let answers =
+                            client.try_ask(&format!("RENAME {old} {new}; MOVE {new} {database}; SELECT {database}"))?;
+                        assert_eq!(answers, "OK; 1; OK");
+                        moves_count.fetch_add(1, SeqCst);
+                        Some(())
+                    })
+                });
+            }
+            until(|| moves_count.load(SeqCst) > 60);
+        });
+        let server = start();
+        let mut client = Redis::connect(&server);
+        until(|| client.ask("EXISTS none") == "0");
+        let names = client.ask("KEYS *; SELECT 1; KEYS *");
+        assert!((0..KEYS_COUNT).all(|key| names.contains(&format!("k{key}:"))), "{names}");
     }
 }
 
