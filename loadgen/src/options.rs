@@ -32,7 +32,7 @@ use crate::work::values::{Sizes, VALUE_BYTES_MAX, bytes};
 #[command(name = "loadgen", version, rename_all = "snake_case", subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "`loadgen ACTION --help` has examples; `loadgen explain` tells forms of values, presets and traces.")]
 pub struct Options {
-    /// What to do
+    /// The action to take
     #[command(subcommand)]
     pub action: Action,
 }
@@ -81,7 +81,7 @@ pub struct Explain {
     pub topic: Option<String>,
 }
 
-/// What to ask for.
+/// The requests to send.
 #[derive(Args, Clone, Debug, Serialize)]
 #[command(next_help_heading = "Requests")]
 pub struct WorkOptions {
@@ -195,7 +195,7 @@ pub struct Run {
     /// Read every key at the end: no acknowledged write stays unread
     #[arg(long = "audit", help_heading = "Checks")]
     pub audit: bool,
-    /// What the miss of a stored key is: auto, fault or allowed
+    /// The verdict on the miss of a stored key: auto, fault or allowed
     #[arg(long = "misses", value_name = "VERDICT", value_enum, default_value_t = Misses::Auto, hide_possible_values = true, help_heading = "Checks")]
     pub misses: Misses,
     #[command(flatten)]
@@ -347,7 +347,7 @@ const OVER: [(&str, f64, f64); 8] = [
     ("zipf", 0.0, 10.0),
 ];
 
-/// What a miss of a stored key means.
+/// The verdict on the miss of a stored key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Misses {
