@@ -9,7 +9,7 @@ use support::setups::Setup;
 use super::runs_all;
 
 /// The length of the list. Lower it with each line that goes, and never raise it.
-const FAILURES_COUNT: usize = 7;
+const FAILURES_COUNT: usize = 6;
 
 const PATH: &str = "tests/data/known-failures.txt";
 const CHECKERS: [&str; 3] = ["transcripts", "differential", "histories"];
