@@ -101,8 +101,6 @@ pub(super) struct Executor<'a> {
 pub struct Sent {
     /// The kind of request, which selects its latency histogram.
     pub kind: latency::Kind,
-    /// The number under which its failure is counted. That of another protocol's request is beyond all commands.
-    pub number: u16,
     /// Upper half of its key's routing hash.
     pub hash: u32,
     /// When its turn began, in nanoseconds.

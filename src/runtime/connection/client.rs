@@ -25,8 +25,8 @@ use crate::runtime::connection::large_value::Receiving;
 use crate::runtime::connection::redis::identity::Identity;
 use crate::runtime::connection::redis::pubsub::Listening;
 use crate::runtime::connection::redis::txn::Transaction;
-use crate::runtime::connection::replies::Replies;
-use crate::runtime::context::{Context, Sent};
+use crate::runtime::connection::replies::{Replies, SentCommand};
+use crate::runtime::context::Context;
 use crate::runtime::shared::disk_watermarks::Scope;
 use crate::runtime::shared::requests::ChannelRequest;
 use crate::time::Timestamp;
@@ -234,8 +234,8 @@ impl ClientState {
 
     /// A request has gone to another core: the next slot waits for its reply.
     #[inline]
-    pub fn await_core(&mut self, core: ShardId, sent: Sent, part: Option<Part>) {
-        self.replies.push_waiting(Some(sent), part);
+    pub fn await_core(&mut self, core: ShardId, sent: SentCommand, part: Option<Part>) {
+        self.replies.push_command(sent, part);
         self.note_core(core);
     }
 

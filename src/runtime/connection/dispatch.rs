@@ -17,6 +17,7 @@ use super::prefetch::Target;
 use super::redis::route::Request;
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
+use super::replies::SentCommand;
 use super::{direct, flash, ordered, pins, upstream};
 use crate::buffer::Buffer;
 use crate::cluster::coordinator::plain_gets::{self, FirstOwner};
@@ -276,7 +277,7 @@ fn execute_here(
     let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
     if let Reply::Busy = reply {
         if flash::defer(context, context.shard.id, client.next_ticket(requester), command, framing) {
-            client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+            client.replies.push_command(sent(command, framing, context), framing.head.part());
             client.input.starved_since = None;
             context.commands.count(number, false);
             return Outcome::Done;
@@ -323,7 +324,7 @@ fn execute_saved(
 ) -> Option<Reply<'static>> {
     let undone = upstream_writes::execute_for(context, (command, framing), context.shard.id, client.next_ticket(requester));
     if undone.is_none() {
-        client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+        client.replies.push_command(sent(command, framing, context), framing.head.part());
         client.input.starved_since = None;
     }
     undone
@@ -410,7 +411,7 @@ fn wait_for_load(
     match upstream::admit(context, (context.shard.id, client.next_ticket(requester)), command, framing) {
         Admission::Now => return None,
         Admission::Later => return Some(Outcome::Blocked),
-        Admission::Kept => client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part()),
+        Admission::Kept => client.replies.push_command(sent(command, framing, context), framing.head.part()),
         Admission::Refused => client.answer(framing, command.key.bytes, &Reply::Error(Error::Line(UPSTREAM_AWAY)), output),
     }
     Some(Outcome::Done)
@@ -515,7 +516,7 @@ fn submit_pair(
 /// The cluster has taken a command.
 #[inline(always)]
 fn await_ring(client: &mut ClientState, command: &Command<'_>, framing: &Framing<'_>, context: &mut Context) -> Outcome {
-    client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+    client.replies.push_command(sent(command, framing, context), framing.head.part());
     let number = context.number_of(&command.verb, &framing.head);
     context.commands.count(number, false);
     client.steering.1 = 0;
@@ -560,15 +561,15 @@ pub(super) fn await_control(
 
 /// The record of a command that is forwarded in this loop iteration.
 #[inline]
-pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
+pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> SentCommand {
     let kind = Kind::of(framing.head.door(), &command.verb);
     let number = context.number_of(&command.verb, &framing.head) as u16;
-    Sent { kind, number, hash: (command.key.hash >> 32) as u32, ns: context.ns }
+    SentCommand { sent: Sent { kind, hash: (command.key.hash >> 32) as u32, ns: context.ns }, number }
 }
 
 /// The same for a plain request.
 #[inline(always)]
-pub(super) fn sent_plain(request: &protocol::fast_path::Request<'_>, key: &Key<'_>, context: &Context) -> Sent {
+pub(super) fn sent_plain(request: &protocol::fast_path::Request<'_>, key: &Key<'_>, context: &Context) -> SentCommand {
     let number = context.number_of(&request.command(*key).verb, &request.framing.head) as u16;
-    Sent { kind: request.kind(), number, hash: (key.hash >> 32) as u32, ns: context.ns }
+    SentCommand { sent: Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, number }
 }

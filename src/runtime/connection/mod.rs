@@ -486,6 +486,15 @@ impl Connection {
         self.client_mut()?.replies.fill(slot, reply)
     }
 
+    /// Counts an error that is about to fill a slot: by its code, and as a failure of the slot's command.
+    #[cold]
+    pub(super) fn count_late_error(&self, slot: u32, line: &[u8], context: &mut Context) {
+        context.commands.count_error(line);
+        if let Some(number) = self.client().and_then(|client| client.replies.command_in(slot)) {
+            context.commands.fail(number.into());
+        }
+    }
+
     /// Adds a piece of the control plane's long answer, ahead of its end.
     pub fn push_part(&mut self, bytes: Vec<u8>) {
         if let Some(client) = self.client_mut() {

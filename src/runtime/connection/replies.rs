@@ -79,9 +79,17 @@ impl Drop for LargeValues {
     }
 }
 
+/// A request on a key whose reply will come from elsewhere.
+#[derive(Clone, Copy)]
+pub(super) struct SentCommand {
+    pub sent: Sent,
+    /// The number under which its failure is counted. That of another protocol's request is beyond all commands.
+    pub number: u16,
+}
+
 enum Slot {
     /// Waits for the reply to a request on a key or, without `Sent`, for the control plane.
-    Waiting(Option<Sent>, Option<Part>),
+    Waiting { sent: Option<Sent>, number: u16, part: Option<Part> },
     /// A range of `stash`.
     Ready { start: usize, end: usize, part: Option<Part> },
     /// A large reply, or one with bodies.
@@ -168,7 +176,7 @@ impl Replies {
     /// Whether a request that came after the last `mark` is unanswered. O(slots since then).
     pub(crate) fn awaits_unmarked(&self) -> bool {
         let marked = Some(self.mark.wrapping_sub(self.first) as usize).filter(|&count| count <= self.slots.len());
-        self.slots.range(marked.unwrap_or(0)..).any(|slot| matches!(slot, Slot::Waiting(Some(_), _)))
+        self.slots.range(marked.unwrap_or(0)..).any(|slot| matches!(slot, Slot::Waiting { sent: Some(_), .. }))
     }
 
     pub(crate) fn mark(&mut self) {
@@ -184,6 +192,23 @@ impl Replies {
     /// Adds a slot for a reply that will come from elsewhere.
     #[inline(always)]
     pub fn push_waiting(&mut self, sent: Option<Sent>, part: Option<Part>) {
+        self.push_numbered(sent, u16::MAX, part);
+    }
+
+    /// Adds such a slot for a command whose failure is to be counted.
+    #[inline(always)]
+    pub(super) fn push_command(&mut self, command: SentCommand, part: Option<Part>) {
+        self.push_numbered(Some(command.sent), command.number, part);
+    }
+
+    /// The [`SentCommand::number`] of a waiting slot.
+    pub(super) fn command_in(&self, slot: u32) -> Option<u16> {
+        let Slot::Waiting { number, .. } = self.slots.get(slot.wrapping_sub(self.first) as usize)? else { return None };
+        Some(*number)
+    }
+
+    #[inline(always)]
+    fn push_numbered(&mut self, sent: Option<Sent>, number: u16, part: Option<Part>) {
         if self.waiting == 0 {
             self.awaited = [0; 4];
             if self.stash.bytes.capacity() == 0 {
@@ -191,7 +216,7 @@ impl Replies {
             }
         }
         note_awaited(&mut self.awaited, sent);
-        self.slots.push_back(Slot::Waiting(sent, part));
+        self.slots.push_back(Slot::Waiting { sent, number, part });
         self.waiting += 1;
         self.waiting_keys += u32::from(sent.is_some());
     }
@@ -239,14 +264,14 @@ impl Replies {
 
     /// Whether the slot with this number still lacks its reply.
     pub(super) fn is_waiting(&self, number: u32) -> bool {
-        matches!(self.slots.get(number.wrapping_sub(self.first) as usize), Some(Slot::Waiting(..)))
+        matches!(self.slots.get(number.wrapping_sub(self.first) as usize), Some(Slot::Waiting { .. }))
     }
 
     /// Adds bytes that answer no request, before the first waiting slot.
     pub fn push_ahead(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.stash.bytes.len();
         write(&mut self.stash.bytes);
-        let at = self.slots.iter().position(|slot| matches!(slot, Slot::Waiting(..))).unwrap_or(self.slots.len());
+        let at = self.slots.iter().position(|slot| matches!(slot, Slot::Waiting { .. })).unwrap_or(self.slots.len());
         // This renumbers only the ready slots in front, and nothing uses their numbers.
         self.first = self.first.wrapping_sub(1);
         self.slots.insert(at, Slot::Ready { start, end: self.stash.bytes.len(), part: None });
@@ -270,7 +295,7 @@ impl Replies {
             debug_assert!(false, "a reply for a slot that is not there");
             return None;
         };
-        let Slot::Waiting(sent, part) = *slot else {
+        let Slot::Waiting { sent, part, .. } = *slot else {
             debug_assert!(false, "a reply that nobody waits for");
             return None;
         };
@@ -329,7 +354,7 @@ impl Replies {
     fn forget_answered(&mut self) {
         self.awaited = [0; 4];
         for slot in &self.slots {
-            if let Slot::Waiting(sent, _) = slot {
+            if let Slot::Waiting { sent, .. } = slot {
                 note_awaited(&mut self.awaited, *sent);
             }
         }
@@ -355,7 +380,7 @@ impl Replies {
             slots.into_iter().for_each(|slot| match slot {
                 Slot::Ready { start, end, .. } => output.put(&stash[start..end]),
                 Slot::Carried(mut buffer) => output.append(&mut buffer),
-                Slot::Waiting(..) => debug_assert!(false, "a reply has not come"),
+                Slot::Waiting { .. } => debug_assert!(false, "a reply has not come"),
             });
         }
         (self.is_barred, self.large_values) = Default::default();
@@ -366,7 +391,7 @@ impl Replies {
         let mut ready_count = 0;
         for slot in &mut self.slots {
             match slot {
-                Slot::Waiting(..) => break,
+                Slot::Waiting { .. } => break,
                 &mut Slot::Ready { start, end, part: None } => output.put(&self.stash.bytes[start..end]),
                 &mut Slot::Ready { start, end, part: Some(part) } => {
                     self.gathered.add(&self.stash.bytes[start..end]);

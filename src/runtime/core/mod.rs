@@ -459,11 +459,10 @@ impl Core {
             ReplyBytes::Carried(buffer) => &buffer.bytes[..],
         };
         // Only a RESP error begins with `-`.
-        let has_failed = front.strip_prefix(b"-").inspect(|line| self.context.commands.count_error(line)).is_some();
+        if let [b'-', line @ ..] = front {
+            connection.count_late_error(ticket.slot, line, &mut self.context);
+        }
         if let Some(sent) = connection.fill(ticket.slot, bytes) {
-            if has_failed {
-                self.context.commands.fail(sent.number.into());
-            }
             self.context.end_wait(sent, connection.descriptor);
         }
         if self.to_flush.last() != Some(&ticket.connection) {

@@ -26,7 +26,8 @@ use crate::protocol::{Framing, Head, fast_path};
 use crate::routing::{Place, ShardId, Ticket};
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::{self, Outcome};
-use crate::runtime::context::{Context, Sent};
+use crate::runtime::connection::replies::SentCommand;
+use crate::runtime::context::Context;
 use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::sequencer::{Batch, Entry, Role};
 use crate::runtime::shared::sequencer_faults::OrderFault;
@@ -245,7 +246,7 @@ fn stage_with(
     requester: &Requester<'_>,
     place: Place,
     head: &Head,
-    sent: Sent,
+    sent: SentCommand,
     context: &mut Context,
     push: impl FnOnce(&mut Batch, ShardId, Ticket),
 ) {
@@ -263,7 +264,7 @@ fn stage_with(
     let is_refused = staging.refusal.is_some();
     client.replies.is_midway = has_more && !is_refused && !(is_long && batch.bytes() >= command_bytes_max(context));
     let ends_pairs = !client.replies.is_midway && (is_part || is_refused) && batch.ends_with_store();
-    client.replies.push_waiting(Some(sent), head.part());
+    client.replies.push_command(sent, head.part());
     if is_long {
         client.replies.bar();
     }
