@@ -258,11 +258,16 @@ impl Context {
     /// The same where the context is taken apart.
     #[inline]
     pub(super) fn number_in(protocol: &protocol::Options, verb: &Verb, head: &Head) -> usize {
-        match (verb, head) {
-            (Verb::Call(call), _) if call.number != Call::EXEC => call.number.into(),
-            (_, Head::Resp(head)) => protocol.registry.specs().len() + head.command(),
-            _ => usize::MAX,
+        match verb {
+            Verb::Call(call) if call.number != Call::EXEC => call.number.into(),
+            _ => Self::number_of_head(protocol, head),
         }
+    }
+
+    /// The same for a request that is no call of the registry.
+    #[inline]
+    pub(super) fn number_of_head(protocol: &protocol::Options, head: &Head) -> usize {
+        if let Head::Resp(head) = head { protocol.registry.specs().len() + head.command() } else { usize::MAX }
     }
 
     /// The second of `at`, for what need not be exact.

@@ -152,6 +152,11 @@ impl Long {
         if !is_ordinary(record, now) || record.version() < floor || !item::is_same_key(record.key(), key.bytes) {
             return None;
         }
+        let cas = match record.cas_override() {
+            None => record.version().bits(),
+            Some(_) if record.grace_s() > 0 => return None,
+            Some(cas) => cas,
+        };
         let mut value = record.value();
         if record.is_extended() {
             // Only the owner can read a value on flash.
@@ -159,7 +164,7 @@ impl Long {
             copy_pages(shard, &value[EXTENT_ID_BYTES..], &mut self.joined)?;
             value = attempt.is_valid(shard).then_some(&self.joined)?;
         }
-        Some(Hit { value, client_flags: record.client_flags(), expiry: record.expiry(), cas: record.cas() })
+        Some(Hit { value, client_flags: record.client_flags(), expiry: record.expiry(), cas })
     }
 }
 
@@ -270,10 +275,10 @@ fn is_readable(shard: &Exposed, standpoint: Standpoint) -> bool {
     }
 }
 
-/// Whether a record is a string without marks or a grace period that does not end within a second.
+/// Whether a record is a string without marks that does not end within a second.
 #[inline(always)]
 fn is_ordinary(record: Record<'_>, now: Seconds) -> bool {
-    !(record.is_tombstone() || record.stale() || record.token_sent() || record.grace_s() > 0)
+    !(record.is_tombstone() || record.stale() || record.token_sent())
         && record.typing().kind == Kind::STRING
         && !record.expiry().expired(Seconds(now.0.saturating_add(1)))
 }

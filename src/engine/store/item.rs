@@ -367,8 +367,9 @@ impl<'a> Record<'a> {
 /// The decoded record of a readable string that lies in the record, and has no meta marks and no grace period.
 pub(in crate::engine) struct PlainRecord<'a> {
     header: &'a [u8; HEADER_BYTES],
+    /// The bytes from the start of the record on.
+    bytes: &'a [u8],
     client_flags: u32,
-    cas: u64,
     value: &'a [u8],
 }
 
@@ -382,24 +383,34 @@ impl<'a> PlainRecord<'a> {
         if may_have_ended || Version::from_bits(u64_at(header, 0)) < fence || is_marked(header) {
             return None;
         }
-        let (word, mut rest, mut client_flags, mut cas) = (u32_at(header, 12), rest, 0, u64_at(header, 0));
+        let (word, mut rest, mut client_flags) = (u32_at(header, 12), rest, 0);
+        if word & (EXTENT_BIT | TOMBSTONE_BIT) != 0 {
+            return None;
+        }
         if word & FLAGS_BIT != 0 {
             (client_flags, rest) = (u32_at(rest, 0), &rest[4..]);
         }
-        if word & (CAS_BIT | EXTENT_BIT | TOMBSTONE_BIT) != 0 {
-            let (field, behind) = rest.split_first_chunk().filter(|_| word & (EXTENT_BIT | TOMBSTONE_BIT) == 0)?;
-            (cas, rest) = (u64::from_le_bytes(*field), behind);
-            if grace_of(Some(cas), Version::from_bits(u64_at(header, 0))) != 0 {
-                return None;
-            }
-        }
-        if word & TYPE_BIT != 0 {
-            // For a string with a short key, the type field holds only the milliseconds of the expiry.
-            rest = rest.get(TYPE_BYTES..).filter(|_| u32_at(rest, 0) & !(EARLY_MASK << EARLY_SHIFT) == 0)?;
+        // One test for both fields, which most records lack.
+        if word & (CAS_BIT | TYPE_BIT) != 0 {
+            rest = Self::skip_rare_fields(header, rest)?;
         }
         let (own_key, rest) = rest.split_at_checked((word >> KEY_SHIFT & KEY_MASK) as usize)?;
         let value = rest.get(..(word & VALUE_MASK) as usize)?;
-        is_same_key(own_key, key).then_some(Self { header, client_flags, cas, value })
+        is_same_key(own_key, key).then_some(Self { header, bytes, client_flags, value })
+    }
+
+    /// Returns the bytes after the CAS and the type field; `None` if one of them makes the record unusual.
+    #[inline(always)]
+    fn skip_rare_fields(header: &[u8; HEADER_BYTES], mut rest: &'a [u8]) -> Option<&'a [u8]> {
+        if u32_at(header, 12) & CAS_BIT != 0 {
+            let version = Version::from_bits(u64_at(header, 0));
+            rest = rest.get(8..).filter(|_| grace_of(Some(u64_at(rest, 0)), version) == 0)?;
+        }
+        if u32_at(header, 12) & TYPE_BIT != 0 {
+            // For a string with a short key, the type field holds only the milliseconds of the expiry.
+            rest = rest.get(TYPE_BYTES..).filter(|_| u32_at(rest, 0) & !(EARLY_MASK << EARLY_SHIFT) == 0)?;
+        }
+        Some(rest)
     }
 
     #[inline]
@@ -434,8 +445,13 @@ impl<'a> PlainRecord<'a> {
     /// Flags, CAS and expiry, without the value.
     #[inline(always)]
     pub fn item(&self, now: Seconds) -> Item<'static> {
-        let (client_flags, expiry) = (self.client_flags, self.expiry());
-        Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(self.cas) }
+        let (client_flags, expiry, word) = (self.client_flags, self.expiry(), u32_at(self.header, 12));
+        let mut cas = u64_at(self.header, 0);
+        if word & CAS_BIT != 0 {
+            std::hint::cold_path();
+            cas = u64_at(self.bytes, type_offset(word) - 8);
+        }
+        Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(cas) }
     }
 }
 

@@ -570,6 +570,6 @@ pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Conte
 /// The same for a plain request.
 #[inline(always)]
 pub(super) fn sent_plain(request: &protocol::fast_path::Request<'_>, key: &Key<'_>, context: &Context) -> SentCommand {
-    let number = context.number_of(&request.command(*key).verb, &request.framing.head) as u16;
+    let number = Context::number_of_head(&context.protocol, &request.framing.head) as u16;
     SentCommand { sent: Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, number }
 }
