@@ -195,7 +195,7 @@ pub struct Run {
     /// Read every key at the end: no acknowledged write stays unread
     #[arg(long = "audit", help_heading = "Checks")]
     pub audit: bool,
-    /// The verdict on the miss of a stored key: auto, fault or allowed
+    /// Verdict on a stored key's miss: auto, fault or allowed
     #[arg(long = "misses", value_name = "VERDICT", value_enum, default_value_t = Misses::Auto, hide_possible_values = true, help_heading = "Checks")]
     pub misses: Misses,
     #[command(flatten)]
