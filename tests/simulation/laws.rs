@@ -279,7 +279,7 @@ fn versions_rise(clients: &Clients, broken: &mut Vec<String>) {
         };
         let before = seen.entry(&record.key).or_default();
         let known = before.iter().filter(|(ended, _)| *ended < record.begun).map(|(_, version)| *version).max();
-        if record.steady && known.is_some_and(|known| version < known) {
+        if record.steady && known.is_some_and(|known| version < known) && !was_touched_in_split(clients, record) {
             broken.push(format!("versions-rise: {} went back from {known:?} to {version} at {:?}", record.key, record.ended));
         }
         // A value that was only read may not have been acknowledged, and may be lost with the node that had it.
@@ -287,6 +287,19 @@ fn versions_rise(clients: &Clients, broken: &mut Vec<String>) {
             before.push((record.ended.unwrap(), version));
         }
     }
+}
+
+/// Whether a touch may have written the value of a read while some node was missing. It then wins as any later write does, and the read shows
+/// the CAS value that it has kept, not its version.
+fn was_touched_in_split(clients: &Clients, read: &Record) -> bool {
+    let (Some(Told::Value(_, value)), Some(ended)) = (&read.told, read.ended) else { return false };
+    let records = || clients.history.iter().filter(|record| record.key == read.key);
+    let writes = |record: &&Record| matches!(&record.asked, Asked::Set { value: own, .. } | Asked::Compare { value: own, .. } if own == value);
+    let Some(write) = records().find(writes) else { return false };
+    records().any(|touch| {
+        let may_have_hit = matches!(touch.asked, Asked::Touch { .. }) && touch.told != Some(Told::Absent);
+        may_have_hit && !touch.steady && touch.begun <= ended && !touch.precedes(write)
+    })
 }
 
 /// `cas-once`: a version is replaced by at most one comparison.
