@@ -516,11 +516,17 @@ fn submit_pair(
 /// The cluster has taken a command.
 #[inline(always)]
 fn await_ring(client: &mut ClientState, command: &Command<'_>, framing: &Framing<'_>, context: &mut Context) -> Outcome {
-    client.replies.push_command(sent(command, framing, context), framing.head.part());
-    let number = context.number_of(&command.verb, &framing.head);
-    context.commands.count(number, false);
+    await_elsewhere(client, command, framing, context);
     client.steering.1 = 0;
     Outcome::Done
+}
+
+/// Adds the slot of a command that no core of this node will count, and counts it.
+#[inline(always)]
+pub(super) fn await_elsewhere(client: &mut ClientState, command: &Command<'_>, framing: &Framing<'_>, context: &mut Context) {
+    let sent = sent(command, framing, context);
+    client.replies.push_command(sent, framing.head.part());
+    context.commands.count(sent.number.into(), false);
 }
 
 /// Control requests are barriers: nothing before is unanswered, nothing behind is parsed until the answer is there. So
@@ -551,6 +557,9 @@ pub(super) fn await_control(
     client.await_thread(&framing.head, control.scope(), context);
     client.timed_command = redis::timed_command(&control, &framing.head, context.protocol.registry);
     client.timed_command.into_iter().for_each(|number| context.commands.pass_on(number.into()));
+    if let Some(number) = client.timed_command.or(client.key_wait.map(|wait| wait.number)) {
+        client.replies.number_last(number);
+    }
     let request = ControlRequest { core: context.shard.id, ticket, control, framing: framing.head };
     match request.control {
         OwnedControl::Together(_) if context.shard.cluster.is_some() => context.mesh.ring_jobs.push(request),

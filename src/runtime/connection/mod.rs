@@ -509,13 +509,14 @@ impl Connection {
         }
     }
 
-    /// Records the time and the failure of the command that another thread has just answered.
-    pub(super) fn count_control(&self, answer: &Buffer, context: &mut Context) {
-        if let Some(&ClientState { timed_command: Some(number), control_request: (_, asked_ns), .. }) = self.client() {
-            context.commands.add_sample(number.into(), context.ns.saturating_sub(asked_ns));
-            if answer.bytes.starts_with(b"-") {
-                context.commands.fail(number.into());
-            }
+    /// Records the time of the command that another thread has just answered, and an error that will not reach its slot.
+    pub(super) fn count_control(&self, slot: u32, answer: &Buffer, context: &mut Context) {
+        let Some(client) = self.client() else { return };
+        if let Some(number) = client.timed_command {
+            context.commands.add_sample(number.into(), context.ns.saturating_sub(client.control_request.1));
+        }
+        if let (true, [b'-', line @ ..]) = (client.is_control_quiet, &answer.bytes[..]) {
+            self.count_late_error(slot, line, context);
         }
     }
 

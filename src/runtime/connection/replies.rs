@@ -201,6 +201,13 @@ impl Replies {
         self.push_numbered(Some(command.sent), command.number, part);
     }
 
+    /// Gives the last slot, which waits for another thread, the number of a command whose failure is to be counted.
+    pub(super) fn number_last(&mut self, command: u16) {
+        if let Some(Slot::Waiting { number, .. }) = self.slots.back_mut() {
+            *number = command;
+        }
+    }
+
     /// The [`SentCommand::number`] of a waiting slot.
     pub(super) fn command_in(&self, slot: u32) -> Option<u16> {
         let Slot::Waiting { number, .. } = self.slots.get(slot.wrapping_sub(self.first) as usize)? else { return None };

@@ -27,13 +27,10 @@ pub(crate) fn park(core: &mut Core, ticket: Ticket) {
 /// # Errors
 /// Returns the reply if the client has disconnected or no longer waits.
 pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result<(), Vec<u8>> {
-    let Some(&mut KeyWait { number, .. }) = wait_of(core, ticket) else { return Err(bytes) };
-    if bytes.starts_with(b"-") {
-        core.context.commands.fail(number.into());
+    if wait_of(core, ticket).is_none() {
+        return Err(bytes);
     }
-    let reply = core.connections[ticket.connection as usize].end_control(Buffer::of(bytes), false);
-    core.hold_for_control(ticket.connection);
-    core.place(ticket, reply);
+    core.answer_control(ticket, Buffer::of(bytes), false);
     Ok(())
 }
 

@@ -520,7 +520,7 @@ impl Core {
         if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
             && connection.generation == ticket.generation
         {
-            connection.count_control(&answer, &mut self.context);
+            connection.count_control(ticket.slot, &answer, &mut self.context);
             let reply = connection.end_control(answer, close);
             self.hold_for_control(ticket.connection);
             self.place(ticket, reply);

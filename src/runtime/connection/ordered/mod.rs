@@ -185,9 +185,7 @@ impl Request<'_, '_> {
             ordered::write_home(home, watched.into_iter().flat_map(transactions::Watched::versions), body);
             ordered::write_command(command, framing, body);
         });
-        client.replies.push_command(dispatch::sent(command, framing, context), framing.head.part());
-        let number = context.number_of(&command.verb, &framing.head);
-        context.commands.count(number, false);
+        dispatch::await_elsewhere(client, command, framing, context);
         if !is_read && client.session.is_resp() {
             self.note_write(home);
         }

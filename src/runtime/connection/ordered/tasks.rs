@@ -86,6 +86,7 @@ pub(super) fn wait(request: &mut Request<'_, '_>, home: Home, call: Call, words:
     let outcome = begin(request, Task::Wait(home, Blocking::new(request.context.protocol.registry, batch)));
     if let Outcome::Done = outcome {
         request.client.key_wait = Some(KeyWait { number: call.number, is_parked: false, is_core_job: false, ticket });
+        request.client.replies.number_last(call.number);
         request.context.commands.count(call.number.into(), false);
         if call.writes {
             request.note_write(home);

@@ -71,6 +71,7 @@ pub(super) fn note_parked(
     let wait = KeyWait { number: call.number, is_parked: true, is_core_job: false, ticket: client.next_ticket(requester) };
     (client.key_wait, client.has_given_way, client.timed_command) = (Some(wait), false, None);
     client.await_thread(&framing.head, Scope::Named, context);
+    client.replies.number_last(call.number);
     context.commands.count(call.number.into(), false);
 }
 
