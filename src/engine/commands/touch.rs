@@ -72,15 +72,10 @@ impl Engine {
 
     fn put_with_cas(&mut self, key: &Key<'_>, found: Found, touch: Touch, now: Timestamp) -> Result<(), Refusal> {
         let record = self.log.record(found.location);
-        let write = Write {
-            client_flags: record.client_flags(),
-            expiry: touch.expiry,
-            cas_override: Some(record.cas()),
-            stale: record.stale(),
-            token_sent: record.token_sent() || touch.wins,
-            fetched: self.index.slot(found.place).fetched(),
-            ..Write::new(key.bytes, self.index.hash(key), Some(found), Source::Append(Value::EMPTY))
-        };
+        let mut write = Write::new(key.bytes, self.index.hash(key), Some(found), Source::New(Value::EMPTY));
+        write.prolong(record, touch.expiry);
+        (write.stale, write.token_sent) = (record.stale(), record.token_sent() || touch.wins);
+        (write.cas_override, write.fetched) = (Some(record.cas()), self.index.slot(found.place).fetched());
         self.put(&write, now)?;
         self.statistics.items_total -= 1;
         self.capture_expiry(key.bytes);

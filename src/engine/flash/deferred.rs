@@ -163,7 +163,7 @@ impl Engine {
             hash,
             is_precious: self.is_precious_queue(self.queue_of(found.location)),
             kind: record.typing().kind,
-            deadline: record.typing().deadline(record.life_end()),
+            deadline: record.deadline(),
             version: record.version().bits(),
             shown: shown.unwrap_or_else(|| Shown::of(&self.item(self.index.slot(found.place), self.now.seconds()))),
         };

@@ -205,9 +205,8 @@ impl Engine {
         let mut buffer = KeyScratch::new();
         let Some(key) = Key::stored_name(name, database, &mut buffer) else { return };
         self.listeners.note_read(&key, reader, bytes_max, &self.arena, &mut self.random);
-        let record = self.slot_of(key.bytes, self.index.hash(&key)).map(|slot| self.log.record(slot.location()));
-        let item = record.filter(|record| !record.is_tombstone());
-        if let Some(at_ms) = item.and_then(|record| record.typing().deadline(record.life_end())) {
+        let slot = self.slot_of(key.bytes, self.index.hash(&key));
+        if let Some(at_ms) = slot.and_then(|slot| self.log.record(slot.location()).deadline()) {
             self.listeners.note_deadline(key.whole_hash(), at_ms);
         }
     }

@@ -242,7 +242,7 @@ impl Engine {
         self.advance(now);
         let found = self.locate(self.index.hash(key), key.bytes, now.seconds());
         let end_ms = match found.map(|(_, location)| self.log.record(location)).filter(|record| !record.is_tombstone()) {
-            Some(record) => record.typing().deadline(record.life_end()),
+            Some(record) => record.deadline(),
             // The next read may find the key in its upstream, with no change here before that.
             None => self.has_upstream(key.bytes).then_some(0),
         };

@@ -29,7 +29,7 @@
 
 use std::ops::Range;
 
-use crate::call::Kind;
+use crate::call::{Deadline, Kind};
 use crate::command::{Item, Set, Typing};
 use crate::engine::flash::Stub;
 use crate::limits::COPIED_VALUE_BYTES_MAX;
@@ -336,6 +336,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn life_end(&self) -> Expiry {
         Expiry(self.expiry().0.saturating_sub(self.grace_s()))
+    }
+
+    /// That expiry in milliseconds; `None` for an item that never expires, and for a tombstone.
+    #[inline]
+    pub fn deadline(&self) -> Deadline {
+        self.typing().deadline(self.life_end()).filter(|_| !self.is_tombstone())
     }
 
     /// The shape that this record has, without its spare capacity.

@@ -6,7 +6,7 @@
 //!
 //! Lives here: the description of a write. Not here: its execution (`put`).
 
-use super::item::{Shape, Stamp, TypeField};
+use super::item::{Record, Shape, Stamp, TypeField};
 use crate::command::{Replica, Typing, Value};
 use crate::engine::commands::memcached::Found;
 use crate::time::Expiry;
@@ -61,9 +61,10 @@ impl<'a> Write<'a> {
         self.source = Source::Large(bytes);
     }
 
-    /// Keeps the current value, so that only the metadata changes.
-    pub(in crate::engine) fn keep_value(&mut self) {
-        self.source = Source::Append(Value::EMPTY);
+    /// Keeps the value, the flags and the CAS field of the current record, and gives it a new expiry.
+    pub(in crate::engine) fn prolong(&mut self, record: Record<'_>, expiry: Expiry) {
+        (self.source, self.expiry) = (Source::Append(Value::EMPTY), expiry);
+        (self.client_flags, self.cas_override) = (record.client_flags(), record.cas_override());
     }
 
     /// Takes over all metadata of a replica: everything but its key and value.

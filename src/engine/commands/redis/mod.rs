@@ -634,10 +634,8 @@ impl Keys for Here<'_> {
         }
         self.write(key, |write, engine| {
             let Some(found) = write.found() else { return };
-            let record = engine.log.record(found.location);
-            (write.client_flags, write.cas_override) = (record.client_flags(), record.cas_override());
-            (write.expiry, write.typing) = (expiry, typing);
-            write.keep_value();
+            write.prolong(engine.log.record(found.location), expiry);
+            write.typing = typing;
         })?;
         self.engine.capture_expiry(key.bytes);
         Ok(true)
