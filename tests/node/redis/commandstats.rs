@@ -72,6 +72,13 @@ fn a_failure_counts_once_wherever_its_command_runs() {
         }
         let names = ["rpush", "get", "incr", "sunion", "eval"];
         assert_eq!(names.map(|name| counts(&mut client, name)), [[8, 0], [8, 8], [8, 8], [8, 8], [8, 8]], "{options}");
+        let mut waiter = server.redis();
+        waiter.ask(&format!("SELECT {database}"));
+        let id = waiter.ask("CLIENT ID");
+        waiter.send("BLPOP empty 0");
+        until(|| client.ask(&format!("CLIENT UNBLOCK {id} ERROR")) == "1");
+        assert!(waiter.answer().contains("UNBLOCKED"));
+        assert_eq!(counts(&mut client, "blpop"), [1, 1], "{options}");
     }
 }
 
