@@ -165,6 +165,7 @@ impl Context {
 
     /// The turn has ended, in which there was something to do.
     pub fn end_turn(&mut self) {
+        self.mesh.sequencer.end_turn();
         let took_ns = self.mesh.shared.clock.ns() - self.ns;
         if took_ns >= self.slow.least_ns {
             let (kind, commands) = self.latency.turn_so_far();

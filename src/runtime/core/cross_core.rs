@@ -203,7 +203,7 @@ impl Core {
         key: &Key<'_>,
         replies: &mut Writer,
     ) -> bool {
-        let is_served = (!self.may_follow_batches(&request.framing.head)
+        let is_served = (!self.may_follow_batches(&request.framing.head, || request.set.is_none())
             || self.run_batches_before(core, ticket, &request.command(*key)))
             && self.execute_plain(request, key);
         if is_served {
@@ -220,7 +220,9 @@ impl Core {
         replies: &mut Writer,
         starved_since: &mut Option<Monotonic>,
     ) -> bool {
-        if self.may_follow_batches(&request.framing.head) && !self.run_batches_before(core, request.ticket, &request.command) {
+        if self.may_follow_batches(&request.framing.head, || request.command.verb.effect().is_read())
+            && !self.run_batches_before(core, request.ticket, &request.command)
+        {
             return false;
         }
         let served = self.execute_request(core, request, starved_since);
@@ -232,8 +234,10 @@ impl Core {
 
     /// Whether a request is a Redis client's, and batches of the sequencer are pending.
     #[inline(always)]
-    fn may_follow_batches(&self, head: &Head) -> bool {
-        matches!(head, Head::Resp(_)) && self.context.mesh.sequencer.is_pending(self.id())
+    fn may_follow_batches(&self, head: &Head, is_read: impl FnOnce() -> bool) -> bool {
+        let sequencer = &self.context.mesh.sequencer;
+        matches!(head, Head::Resp(_))
+            && if is_read() { sequencer.is_pending(self.id()) } else { !sequencer.admits_write(self.id()) }
     }
 
     #[inline(always)]

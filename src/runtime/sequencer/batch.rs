@@ -36,8 +36,8 @@ pub(crate) struct Batch {
     pub(super) task: Option<AssertUnwindSafe<Task>>,
     /// In place of requests: whether a global lock is still held.
     pub(super) lock: Option<Arc<AtomicBool>>,
-    /// One of its requests may write, once the batch is submitted.
-    pub(super) writes: bool,
+    /// No read may pass it, once it is submitted: one of its requests may write, or may follow a direct write.
+    pub(super) is_exclusive: bool,
     /// Each of its writes has a slot in `shared::event_order`.
     pub(super) has_event_slots: bool,
     entries: Vec<Entry>,
@@ -120,7 +120,7 @@ impl Batch {
             done_count: 0,
             task,
             lock: None,
-            writes: false,
+            is_exclusive: false,
             has_event_slots: false,
             entries,
             details,
@@ -135,7 +135,7 @@ impl Batch {
     }
 
     pub(super) fn of_lock(core: ShardId, is_held: Arc<AtomicBool>) -> Self {
-        Self { lock: Some(is_held), writes: true, ..Self::new(core) }
+        Self { lock: Some(is_held), is_exclusive: true, ..Self::new(core) }
     }
 
     /// Adds a copy of a request for a key of `core`.
@@ -171,7 +171,7 @@ impl Batch {
     #[inline(always)]
     pub(super) fn push_from(&mut self, other: &Self, entry: &Entry, is_overdue: bool) {
         let start = self.bytes.len() as u32;
-        self.writes |= entry.writes;
+        self.is_exclusive |= entry.writes;
         self.bytes.extend_from_slice(&other.bytes[entry.range()]);
         let details_index = other.details(entry).map_or(PLAIN, |details| self.add_details(details.clone()));
         self.entries.push(Entry { start, is_overdue, details_index, ..*entry });
@@ -305,7 +305,7 @@ impl Batch {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.starved_since, self.done_count, self.body_bytes, self.writes) = (None, 0, 0, false);
+        (self.starved_since, self.done_count, self.body_bytes, self.is_exclusive) = (None, 0, 0, false);
         (self.lock, self.has_event_slots) = (None, false);
         self.entries.clear();
         self.details.clear();

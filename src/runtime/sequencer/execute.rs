@@ -64,6 +64,9 @@ impl Core {
     /// Executes the batches that a request from the mesh must follow. False if one of them is `Busy`, or holds it back.
     #[inline(never)]
     pub(in crate::runtime) fn run_batches_before(&mut self, source: ShardId, ticket: Ticket, command: &Command<'_>) -> bool {
+        if !command.verb.effect().is_read() {
+            self.context.mesh.sequencer.announce_writes();
+        }
         let is_done = !self.context.mesh.sequencer.has_unstalled() || self.run_pending();
         let stalled = &self.context.mesh.sequencer.stalled;
         is_done && (stalled.is_empty() || !stalled.holds_back(&self.context.shard.engine, source, ticket, command))

@@ -10,6 +10,8 @@
 //! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items. Only reads may pass reads,
 //! and requests on other keys those that wait for the flash tier.
 //! Rule 3: no submission names a key that the transaction thread has claimed, and that thread waits for the earlier ones.
+//! Rule 4: no read passes a batch that was submitted during a *direct write*, one that has found no batch and goes ahead. The batch
+//! sees that write, so a later read must see it too, even if the writer loses its CPU before it touches the item.
 //!
 //! So a submission takes effect when it enters the queues, though each core executes its part later and alone. That needs one message each
 //! way, and no key stays locked. A request that has nothing to wait for never comes here, and neither does one of another protocol.
@@ -18,12 +20,14 @@
 //! come (`connection::redis::pipeline_order`).
 //! After Calvin (Thomson et al., SIGMOD 2012), with the lazy execution of Faleiro et al. (SIGMOD 2014).
 
+use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crossbeam_utils::CachePadded;
 use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard};
 
 mod batch;
@@ -39,6 +43,7 @@ use super::core::Core;
 use super::core::disk::epochs::Epochs;
 use super::mesh::CoreSet;
 use super::shared::CoreState;
+use super::shared::sequencer_faults::OrderFault;
 use crate::buffer::Buffer;
 use crate::engine::Engine;
 use crate::routing::ShardId;
@@ -49,6 +54,8 @@ use crate::time::Monotonic;
 pub(crate) struct Sequencer {
     /// Per core.
     signals: Box<[Signals]>,
+    /// Per core: its current turn has direct writes. Apart from the signals, which every request reads.
+    direct_writers: Box<[CachePadded<AtomicBool>]>,
     /// Per core. Locked a few times in a turn that has batches, and only to move pointers, or for an epoch's small tasks.
     queues: Mutex<Box<[Queues]>>,
     /// Read from the check of a submission until it is in the queues. Each reader locks only its own shard.
@@ -73,8 +80,8 @@ struct Claims {
 struct Signals {
     /// Batches that were submitted to it, and are not executed to their end.
     pending_count: AtomicU32,
-    /// Those of them that write.
-    writing_count: AtomicU32,
+    /// Those of them that no read may pass.
+    exclusive_count: AtomicU32,
     has_returns: AtomicBool,
     /// Its writes wait for the disk.
     is_behind: AtomicBool,
@@ -93,6 +100,8 @@ struct Queues {
 pub(crate) struct Endpoint {
     id: ShardId,
     shared: Arc<Sequencer>,
+    /// A copy of this core's flag in `Sequencer::direct_writers`.
+    writes_directly: Cell<bool>,
     /// A Redis client has sent this core something since the last epoch.
     pub(super) has_redis_clients: bool,
     /// Since when the first of `running` is a global lock.
@@ -127,6 +136,7 @@ impl Sequencer {
     pub(super) fn new(cores_count: usize) -> Self {
         Self {
             signals: (0..cores_count).map(|_| Signals::default()).collect(),
+            direct_writers: (0..cores_count).map(|_| CachePadded::default()).collect(),
             queues: Mutex::new((0..cores_count).map(|_| Queues::default()).collect()),
             claims: ShardedLock::default(),
             deferred_tasks: Mutex::default(),
@@ -220,8 +230,27 @@ impl Sequencer {
     fn enqueue(&self, queues: &mut [Queues], batches: impl Iterator<Item = Batch>) {
         for batch in batches {
             self.signals(batch.target).pending_count.fetch_add(1, Release);
-            self.signals(batch.target).writing_count.fetch_add(batch.writes.into(), Release);
+            self.signals(batch.target).exclusive_count.fetch_add(batch.is_exclusive.into(), Release);
             queues[usize::from(batch.target.0)].submitted.push_back(batch);
+        }
+    }
+
+    /// Rule 4, for the batches that `source` has just added to the queues of `targets`.
+    fn guard_reads(&self, queues: &mut [Queues], source: ShardId, targets: CoreSet) {
+        let is_passable = |core: usize| queues[core].submitted.back().is_some_and(|batch| !batch.is_exclusive);
+        if !targets.members().any(is_passable) || OrderFault::PassedWrites.is_planted() {
+            return;
+        }
+        // Pairs with the fence in `announce_writes`: the writer sees these batches, or this core sees the writer.
+        fence(SeqCst);
+        if !self.direct_writers.iter().enumerate().any(|(core, flag)| core != usize::from(source.0) && flag.load(Acquire)) {
+            return;
+        }
+        for core in targets.members() {
+            if let Some(batch) = queues[core].submitted.back_mut().filter(|batch| !batch.is_exclusive) {
+                batch.is_exclusive = true;
+                self.signals[core].exclusive_count.fetch_add(1, Release);
+            }
         }
     }
 
@@ -239,7 +268,7 @@ impl Sequencer {
     }
 
     fn finish(&self, batch: &Batch) {
-        self.signals(batch.target).writing_count.fetch_sub(batch.writes.into(), Release);
+        self.signals(batch.target).exclusive_count.fetch_sub(batch.is_exclusive.into(), Release);
         self.signals(batch.target).pending_count.fetch_sub(1, Release);
     }
 }
@@ -256,6 +285,7 @@ impl Endpoint {
         Self {
             id,
             shared,
+            writes_directly: Cell::new(false),
             has_redis_clients: false,
             locked_since: None,
             staged,
@@ -277,10 +307,42 @@ impl Endpoint {
         self.shared.is_pending(core)
     }
 
-    /// Whether one of those batches writes. A read may go ahead of the others.
+    /// Whether a Redis client's read may go ahead of the batches of a core.
     #[inline]
-    pub(super) fn has_pending_writes(&self, core: ShardId) -> bool {
-        self.shared.signals(core).writing_count.load(Acquire) > 0
+    pub(super) fn admits_read(&self, core: ShardId) -> bool {
+        let is_admitted = self.shared.signals(core).exclusive_count.load(Acquire) == 0;
+        OrderFault::SlowReads.delay();
+        is_admitted
+    }
+
+    /// Whether a Redis client's write may reach the items of a core in this turn, without a batch.
+    #[inline]
+    pub(super) fn admits_write(&self, core: ShardId) -> bool {
+        // A write that is staged anyway is not announced, so that reads still pass the batches of other cores.
+        if !self.writes_directly.get() && !self.is_pending(core) {
+            self.announce_writes();
+        }
+        let is_admitted = self.writes_directly.get() && !self.is_pending(core);
+        OrderFault::SlowWrites.delay();
+        is_admitted
+    }
+
+    /// Rule 4. Must precede the look at the batches that lets a direct write go ahead.
+    #[inline]
+    fn announce_writes(&self) {
+        if !self.writes_directly.get() {
+            self.writes_directly.set(true);
+            self.shared.direct_writers[usize::from(self.id.0)].store(true, Relaxed);
+            fence(SeqCst);
+        }
+    }
+
+    /// Ends the direct writes of a turn.
+    #[inline]
+    pub(super) fn end_turn(&self) {
+        if self.writes_directly.take() {
+            self.shared.direct_writers[usize::from(self.id.0)].store(false, Release);
+        }
     }
 
     /// Whether this core has pending batches besides the stalled ones.

@@ -107,9 +107,9 @@ impl Core {
         }
         let mut own = endpoint.stalled.batches.pop_if(|last| last.source == batch.source).unwrap_or_else(|| {
             let (mut own, signals) = (endpoint.take_spare(Use::Sorted, endpoint.id), endpoint.shared.signals(endpoint.id));
-            (own.source, own.writes) = (batch.source, true);
+            (own.source, own.is_exclusive) = (batch.source, true);
             signals.pending_count.fetch_add(1, Release);
-            signals.writing_count.fetch_add(1, Release);
+            signals.exclusive_count.fetch_add(1, Release);
             own
         });
         let (stalled, start) = (&mut endpoint.stalled, own.entries().len());

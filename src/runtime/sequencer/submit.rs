@@ -75,6 +75,7 @@ impl Core {
         if !endpoint.outgoing.is_empty() {
             let mut queues = lock(&shared.queues);
             shared.enqueue(&mut queues, endpoint.outgoing.drain(..).inspect(|batch| targets.insert(batch.target.0.into())));
+            shared.guard_reads(&mut queues, endpoint.id, targets);
             // After the batches are pending: a write that does not wait for them must not get a place behind them.
             if let Some(written) = endpoint.written.take().filter(|written| !written.is_empty()) {
                 self.context.mesh.shared.services.channels.order.reserve(&written);

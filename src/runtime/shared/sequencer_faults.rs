@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::call::Random;
 
@@ -25,16 +26,32 @@ pub(crate) enum OrderFault {
     FailingBorrows,
     /// Half of all piggybacked envelopes are lost, as with a connection that breaks. No reply may change by that either.
     LostEnvelopes,
+    /// Half of all direct writes pause after their look at the sequencer, as when their thread loses its CPU. No reply may change.
+    SlowWrites,
+    /// The same for direct reads.
+    SlowReads,
+    /// Reads pass a batch that may follow a direct write.
+    PassedWrites,
 }
 
 impl OrderFault {
     /// Whether this fault is injected. Always false in a build without `planted_faults`.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
-        static SWITCHES: LazyLock<[bool; 6]> = LazyLock::new(|| {
+        static SWITCHES: LazyLock<[bool; 9]> = LazyLock::new(|| {
             let folder = std::env::var_os("PBCACHE_DISK_SWITCHES");
-            ["unordered", "blind_watch", "no_epochs", "no_global_lock", "failing_borrows", "lost_envelopes"]
-                .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
+            [
+                "unordered",
+                "blind_watch",
+                "no_epochs",
+                "no_global_lock",
+                "failing_borrows",
+                "lost_envelopes",
+                "slow_writes",
+                "slow_reads",
+                "passed_writes",
+            ]
+            .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
         });
         cfg!(feature = "planted_faults") && SWITCHES[self as usize]
     }
@@ -44,5 +61,13 @@ impl OrderFault {
     pub fn strikes(self) -> bool {
         static DRAWS_COUNT: AtomicU64 = AtomicU64::new(0);
         self.is_planted() && Random(DRAWS_COUNT.fetch_add(1, Relaxed)).below(2) == 0
+    }
+
+    /// Pauses the thread if this fault strikes.
+    #[inline(always)]
+    pub fn delay(self) {
+        if self.strikes() {
+            std::thread::sleep(Duration::from_micros(500));
+        }
     }
 }

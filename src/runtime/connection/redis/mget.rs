@@ -70,7 +70,7 @@ pub(in crate::runtime::connection) fn answer(
             && output.total_bytes() <= output_end;
     }
     let Context { mesh, shard, latency, .. } = context;
-    let is_quiet = |core| !mesh.sequencer.has_pending_writes(core);
+    let is_quiet = |core| mesh.sequencer.admits_read(core);
     let is_still = is_quiet(shard.id) & mesh.access.end_reads(is_quiet);
     let Some(first) = first.filter(|_| is_whole && is_still) else {
         client.session.return_to(before);

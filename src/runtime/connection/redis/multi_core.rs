@@ -162,7 +162,8 @@ fn run(plan: &mut Plan<'_>, writer: i32, context: &mut Context, ran: &mut Ran) -
             }
         }
         // A batch takes effect when it is submitted, and may have been executed on other cores.
-        if locks.engines().any(|(core, _)| mesh.sequencer.is_pending(core)) {
+        let is_free = |core| if plan.writes { mesh.sequencer.admits_write(core) } else { !mesh.sequencer.is_pending(core) };
+        if !locks.engines().all(|(core, _)| is_free(core)) {
             return Err(Obstacle::Brief);
         }
         plan.check_keys(locks, &index_of)?;

@@ -132,7 +132,7 @@ pub(in crate::runtime::connection) fn must_stage(
     client.replies.awaited_keys_count() > 0
         || mset::has_refusal(client)
         || matches!(head, Head::Resp(head) if head.has_more() && begins_whole(*head, context))
-        || (sequencer.is_pending(core) && (sequencer.has_pending_writes(core) || !is_read()))
+        || !if is_read() { sequencer.admits_read(core) } else { sequencer.admits_write(core) }
 }
 
 /// Whether this key of a multi-key command begins a run of keys that is submitted as one.

@@ -11,6 +11,7 @@
 //! Lives here: the commands, their model, the search. Not here: single stories (`one_server`).
 
 mod setups;
+mod slow_writes;
 
 use std::collections::HashSet;
 
@@ -348,6 +349,18 @@ fn the_commands_have_one_order_when_half_of_all_borrows_fail() {
         let site = Site::new();
         site.switch("failing_borrows", true);
         judge(&site.start(options).server, seed);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_commands_have_one_order_when_direct_requests_pause() {
+    for (seed, fault) in (17..).zip(["slow_reads", "slow_writes"]) {
+        let site = Site::new();
+        site.switch(fault, true);
+        let run = site.start("--cores 8");
+        let mut players = Players::new(&run.server, seed);
+        (0..rounds_count() / 3).for_each(|_| drop(players.play()));
     }
 }
 
