@@ -136,10 +136,9 @@ impl Engine {
             engine.recall(&replica.key, base)?;
             engine.apply_patches(string, &patches, replica, now)
         };
-        let is_precious = self.is_precious(&replica.key);
-        match apply(self)
-            .or_else(|refusal| if is_precious || self.defers_eviction() { self.overdraw(apply) } else { Err(refusal) })
-        {
+        match apply(self).or_else(|refusal| {
+            if self.may_overdraw_for(&replica.key, patches.len()) { self.overdraw(apply) } else { Err(refusal) }
+        }) {
             Ok(true) => {
                 // Cleaning needs every chain that the log has, even beyond `BYTES_MAX`.
                 self.has_room_for_chain(key);

@@ -6,7 +6,8 @@
 //!
 //! A replay of stubs does not spill, because no region is known to be free before all cores have loaded. It needs little more memory
 //! than the run did: the stub of a value follows as soon as its buffer was written. That excess is spilled after the start.
-//! With less memory than the run had, the node frees the regions that no record names, and the replay spills into them.
+//! With less memory than the run had, the node frees the regions that no record names, and the replay spills into them. A core
+//! that loads late may find all memory taken by values that the others spill only after the start.
 //!
 //! Lives here: the engine's part of recovery, and which items fit.
 //! Not here: files, other core counts, moved databases (`shard::Loader`).
@@ -15,7 +16,7 @@ use super::Entries;
 use crate::call::{Kind, Large};
 use crate::command::{Replica, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
-use crate::engine::flash::Stub;
+use crate::engine::flash::{Readiness, Stub};
 use crate::engine::replication::VERSION_END;
 use crate::engine::replication::deltas::patches::Base;
 use crate::engine::store::index::Slot;
@@ -98,9 +99,20 @@ impl Engine {
 
     /// Whether a replay should overdraw the memory instead of evicting values that will be spilled after the start.
     pub(in crate::engine) fn defers_eviction(&self) -> bool {
-        // The buffers are still empty, and the values that the run had in them are whole.
-        let excess_bytes_max = || self.overdraft_bytes_max() + self.flash_buffers_bytes();
-        self.journal.is_loading && self.cannot_spill_yet() && self.arena.excess_bytes() < excess_bytes_max()
+        self.journal.is_loading && self.cannot_spill_yet() && self.arena.excess_bytes() < self.deferred_bytes_max()
+    }
+
+    /// Whether a replay should overdraw the memory instead of evicting stubs and short items, because other cores hold this one's share.
+    pub(in crate::engine) fn spares_cold_queues(&self) -> bool {
+        self.journal.is_loading
+            && !(self.cannot_spill_yet() || matches!(self.readiness_now(false), Readiness::Hindered(_)))
+            && self.held_bytes() < self.share_bytes()
+            && self.arena.excess_bytes() < self.deferred_bytes_max() + self.overdraft_bytes_max()
+    }
+
+    /// The excess of a replay that cannot spill yet. The buffers are still empty, and the values that the run had in them are whole.
+    fn deferred_bytes_max(&self) -> usize {
+        self.overdraft_bytes_max() + self.flash_buffers_bytes()
     }
 
     /// Whether a replay that cannot spill needs more memory than that of an unchanged node would.
@@ -131,11 +143,18 @@ impl Engine {
 
     #[cold]
     fn overdraw_restored(&mut self, replica: &Replica<'_>, stub: Option<Stub>, bytes: usize) -> Restored {
-        let may_overdraw = self.is_precious(&replica.key)
-            || self.defers_eviction()
-            || self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max();
+        let may_overdraw = self.may_overdraw_for(&replica.key, bytes);
         let restored = if may_overdraw { self.overdraw(|engine| engine.put_restored(replica, stub)) } else { None };
         restored.unwrap_or_else(|| self.skip(&replica.key))
+    }
+
+    /// Whether an item of `bytes` may exceed the memory limit, after this core has freed all that it can.
+    pub(super) fn may_overdraw_for(&mut self, key: &Key<'_>, bytes: usize) -> bool {
+        self.is_precious(key)
+            || self.defers_eviction()
+            || self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max()
+            // Other cores may hold the whole overdraft until the start. This one adds little: its next item spills this one.
+            || self.flash_readiness(false) == Readiness::Ready
     }
 
     #[inline]
@@ -336,3 +355,49 @@ impl Engine {
 
 /// Records that `remove_below` collects before it removes them.
 const REMOVED_AT_ONCE: u32 = 256;
+
+#[cfg(all(test, feature = "planted_faults"))]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::arena::Arena;
+    use crate::engine::Options;
+    use crate::engine::flash::simulated::{self, Disk, Tier};
+
+    const NOW: Timestamp = Timestamp { unix_ms: 1_800_000_000_000 };
+    const MEMORY_BYTES: usize = 16 << 20;
+    const ITEMS_COUNT: usize = 4000;
+
+    /// Loads a core whose neighbour has taken all memory and the overdraft. Returns its items, and checks the memory that they add.
+    fn count_loaded_late(has_flash: bool) -> u64 {
+        let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 2, eviction_disabled: false, replication: None };
+        let arena = Arena::new(MEMORY_BYTES, 2 * MEMORY_BYTES, 2).unwrap();
+        let mut engine = Engine::with_secret(options, arena.clone(), [1, 2]);
+        if has_flash {
+            let tier = Tier::new(Arc::new(Disk::default()), 64, 1 << 20, 2);
+            let options =
+                simulated::Options { value_bytes_min: 512, is_compressed: false, write_bytes_per_s: 0, is_durable: true };
+            tier.attach(&mut engine, options, false);
+            tier.open();
+        }
+        engine.begin_loading(NOW);
+        engine.set_blocking_on_flash(true);
+        arena.charge_used(MEMORY_BYTES + engine.overdraft_bytes_max());
+        let before_bytes = arena.used_bytes();
+        for number in 0..ITEMS_COUNT {
+            // The short values cannot spill.
+            let (name, value) =
+                (format!("key{number}"), Value::Bytes(&[b'v'; 16_000][..if number % 4 == 0 { 16_000 } else { 200 }]));
+            engine.restore_item(&Replica::string(Key::new(name.as_bytes()), value, 0, Version::first_at(NOW), Expiry::NEVER));
+            assert!(arena.used_bytes() <= before_bytes + (2 << 20), "item {number}: {}", arena.used_bytes() - before_bytes);
+        }
+        engine.statistics().items_count
+    }
+
+    /// Symptom: a cache that started with less memory lacked up to two thirds of its items, while its flash file had room.
+    #[test]
+    fn a_core_that_loads_last_spills_what_the_memory_cannot_hold() {
+        assert_eq!([true, false].map(count_loaded_late), [ITEMS_COUNT as u64, 0]);
+    }
+}

@@ -149,7 +149,7 @@ impl Engine {
     /// The next victim among stubs and items that cannot spill.
     pub(in crate::engine) fn cold_victim(&self) -> Option<u32> {
         let (cold_bytes, resident_bytes) = (self.log.queue_bytes(Queue::Cold), self.log.queue_bytes(Queue::Resident));
-        if cold_bytes + resident_bytes == 0 || self.options.eviction_disabled {
+        if cold_bytes + resident_bytes == 0 || self.options.eviction_disabled || self.spares_cold_queues() {
             return None;
         }
         // Buffers may take all other memory for a moment. Evicting a few stubs for them would empty the files for nothing.
