@@ -20,7 +20,6 @@
 //! come (`connection::redis::pipeline_order`).
 //! After Calvin (Thomson et al., SIGMOD 2012), with the lazy execution of Faleiro et al. (SIGMOD 2014).
 
-use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -100,8 +99,8 @@ struct Queues {
 pub(crate) struct Endpoint {
     id: ShardId,
     shared: Arc<Sequencer>,
-    /// A copy of this core's flag in `Sequencer::direct_writers`.
-    writes_directly: Cell<bool>,
+    /// A copy of this core's flag in `Sequencer::direct_writers`. Atomic only because the released `Mesh` is `Sync`.
+    writes_directly: AtomicBool,
     /// A Redis client has sent this core something since the last epoch.
     pub(super) has_redis_clients: bool,
     /// Since when the first of `running` is a global lock.
@@ -285,7 +284,7 @@ impl Endpoint {
         Self {
             id,
             shared,
-            writes_directly: Cell::new(false),
+            writes_directly: AtomicBool::new(false),
             has_redis_clients: false,
             locked_since: None,
             staged,
@@ -319,19 +318,22 @@ impl Endpoint {
     #[inline]
     pub(super) fn admits_write(&self, core: ShardId) -> bool {
         // A write that is staged anyway is not announced, so that reads still pass the batches of other cores.
-        if !self.writes_directly.get() && !self.is_pending(core) {
-            self.announce_writes();
-        }
-        let is_admitted = self.writes_directly.get() && !self.is_pending(core);
+        let is_admitted = !self.is_pending(core) && (self.writes_directly.load(Relaxed) || self.admits_first_write(core));
         OrderFault::SlowWrites.delay();
         is_admitted
+    }
+
+    #[inline(never)]
+    fn admits_first_write(&self, core: ShardId) -> bool {
+        self.announce_writes();
+        !self.is_pending(core)
     }
 
     /// Rule 4. Must precede the look at the batches that lets a direct write go ahead.
     #[inline]
     fn announce_writes(&self) {
-        if !self.writes_directly.get() {
-            self.writes_directly.set(true);
+        if !self.writes_directly.load(Relaxed) {
+            self.writes_directly.store(true, Relaxed);
             self.shared.direct_writers[usize::from(self.id.0)].store(true, Relaxed);
             fence(SeqCst);
         }
@@ -339,8 +341,8 @@ impl Endpoint {
 
     /// Ends the direct writes of a turn.
     #[inline]
-    pub(super) fn end_turn(&self) {
-        if self.writes_directly.take() {
+    pub(super) fn end_turn(&mut self) {
+        if std::mem::take(self.writes_directly.get_mut()) {
             self.shared.direct_writers[usize::from(self.id.0)].store(false, Release);
         }
     }
