@@ -22,7 +22,6 @@ use crate::call::{Event, Random};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Turn};
 use crate::command::{Call, Command, Error, Value, Verb};
-use crate::engine::DISK_SLOW;
 use crate::key::{Key, bucket_of};
 use crate::latency::{self, Latency};
 use crate::limits;
@@ -303,10 +302,7 @@ impl Context {
         if self.mesh.shared.services.scripts.runs.has_busy() {
             return Error::Line(crate::call::scripts::BUSY);
         }
-        if self.shard.engine.is_flash_slow() {
-            return Error::Line(crate::engine::flash::SLOW);
-        }
-        if self.shard.engine.waits_for_disk() { Error::Line(DISK_SLOW) } else { Error::OutOfMemory }
+        self.shard.engine.timeout_error()
     }
 
     /// Output that one connection may make in one turn: little, once slow readers hold much of what this core has for them.

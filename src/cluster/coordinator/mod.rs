@@ -59,7 +59,7 @@ use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, Turn, conflicts, flash, replication};
 use crate::call::databases::records::Record;
 use crate::command::{Command, Effect, Error, Reply, Verb};
-use crate::engine::flash::{Fetch, SLOW, Urgency};
+use crate::engine::flash::{Fetch, Urgency};
 use crate::key::Encoding;
 use crate::limits;
 use crate::observe::Client;
@@ -835,7 +835,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
             turn.engine.close_receipt();
             return Outcome::Busy;
         }
-        reply = Reply::Error(if turn.engine.is_flash_slow() { Error::Line(SLOW) } else { Error::OutOfMemory });
+        reply = Reply::Error(turn.engine.timeout_error());
     }
     let absent = matches!((&command.verb, &reply), (Verb::Delete(delete), Reply::NotFound) if !delete.invalidate);
     if matches!((&command.verb, &reply), (Verb::Delete(_), Reply::NotFound)) && op.repeated_since.is_some() {

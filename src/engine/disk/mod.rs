@@ -275,6 +275,16 @@ impl Engine {
         self.journal.gate == Gate::Behind
     }
 
+    /// The error of a command that this engine has answered `Busy` for as long as it may wait.
+    #[cold]
+    pub(crate) fn timeout_error(&self) -> Error {
+        match () {
+            () if self.is_flash_slow() => Error::Line(super::flash::SLOW),
+            () if self.waits_for_disk() => Error::Line(DISK_SLOW),
+            () => Error::OutOfMemory,
+        }
+    }
+
     /// Whether writes wait for the next turn, because this one has too many changes.
     pub(crate) fn has_full_journal(&self) -> bool {
         self.journal.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX

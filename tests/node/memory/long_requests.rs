@@ -6,6 +6,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use pbcache::engine::DISK_SLOW;
 use support::node::{Node, command};
 use support::ports::free_port;
 use support::redis::Redis;
@@ -99,7 +100,10 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
         for _ in 0..2 {
             until(|| client.call(&["HSET", &key, "f", &long]).parse::<u8>().is_ok());
         }
-        assert_eq!(client.ask(&format!("HSTRLEN {key} f; DEL {key}")), format!("{LONG_BYTES}; 1"));
+        assert_eq!(client.ask(&format!("HSTRLEN {key} f")), LONG_BYTES.to_string());
+        // The logs have just got 400 MB each. A disk that is seconds behind refuses writes, and says so.
+        let mut answers = (0..6).map(|_| client.ask(&format!("DEL {key}")));
+        assert_eq!(answers.find(|answer| answer != DISK_SLOW).as_deref(), Some("1"));
     }
     servers.iter().for_each(check_peak);
 }

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use pbcache::engine::DISK_SLOW;
 use support::mock_upstream::MockUpstream;
 use support::node::{Node, command};
 use support::ports::free_port;
@@ -146,18 +147,41 @@ fn a_long_pipeline_stops_behind_a_held_answer_and_goes_on_in_order() {
 }
 
 /// Both nodes obey the same switches, so a node that gives up on the other cannot answer from its own disk either.
-#[test]
-fn answers_of_a_ring_wait_for_the_disks() {
-    let (site, ports) = (Site::new(), [free_port(), free_port()]);
-    let nodes = ports.map(|port| {
-        let mut command = command(port, &["--durability", "always", "--cores", "2"]);
+fn start_ring(site: &Site, options: &[&str]) -> [Node; 2] {
+    let ports = [free_port(), free_port()];
+    ports.map(|port| {
+        let mut command = command(port, options);
         command.args(ports.map(|port| format!("--ringnode=127.0.0.1:{port}")));
         command.arg("--data_dir").arg(site.folder.join(port.to_string())).env("PBCACHE_DISK_SWITCHES", &site.folder);
         Node::spawn(command, port)
-    });
+    })
+}
+
+#[test]
+fn answers_of_a_ring_wait_for_the_disks() {
+    let site = Site::new();
+    let nodes = start_ring(&site, &["--durability", "always", "--cores", "2"]);
     for key in 0..16 {
         check_held(&site, &nodes[key % 2], &nodes[key / 2 % 2], [&format!("SET {key} v"), "OK", &format!("GET {key}")]);
     }
+}
+
+/// Symptom: a ring answered `OOM` to a write that had waited in vain for the disk, even to a `DEL`.
+#[test]
+#[ignore = "slow"]
+fn a_ring_names_the_slow_disk_when_it_refuses_a_write() {
+    let site = Site::new();
+    let nodes = start_ring(&site, &["--durability", "everysec", "--cores", "1", "--redundancy", "2"]);
+    until(|| nodes.iter().all(|node| node.connect().stat("handoff wait 1", "settled") == "yes"));
+    // The key's coordinator: a node that forwards the write reports only its own timeout.
+    let home = Redis::connect(&nodes[0]).ask("JOB HOME key");
+    let owner = nodes.iter().find(|node| home.contains(&format!(":{} ", node.port))).unwrap();
+    let (mut client, value) = (Redis::connect(owner), "v".repeat(50_000));
+    site.switch("hang", true);
+    let refusal = (0..500).map(|_| client.ask(&format!("SET key {value}"))).find(|answer| answer != "OK").unwrap();
+    assert_eq!([refusal, client.ask("DEL key")], [DISK_SLOW; 2]);
+    site.switch("hang", false);
+    until(|| client.ask("DEL key") == "1");
 }
 
 #[test]
