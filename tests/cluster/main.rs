@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use support::ring::{Client, Ring, value_of};
-use support::wait::{until, within};
+use support::wait::{TIMEOUT, until, within};
 
 /// Every key set on one node reads on every other, whichever door is used.
 fn any_node_answers(nodes: usize, options: &[&str]) {
@@ -202,6 +202,8 @@ fn two_copies_outlive_a_node_and_then_another() {
         killed = Instant::now();
         // Longer than errors may come.
         std::thread::sleep(Duration::from_millis(2500));
+        // A loaded machine needs longer for these writes.
+        within(TIMEOUT, || stored.load(Ordering::Relaxed) > 1000 || writer.is_finished());
         stop.store(true, Ordering::Relaxed);
         writer.join().unwrap()
     });
