@@ -784,9 +784,10 @@ fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> Op
 }
 
 /// Whether a `Busy` request has waited so long that it gets an error.
-fn is_starved(turn: &mut Turn<'_>, id: OperationId) -> bool {
-    let at = turn.at;
-    turn.op(id).is_some_and(|op| at >= op.started_at + BUSY_MS_MAX)
+fn is_starved(op: &Operation, at: Monotonic, disk_behind_since: Option<Monotonic>) -> bool {
+    // Another node's write is rejected at its deadline, and returns as a new request: only the disk knows how long it has waited.
+    let since = disk_behind_since.filter(|_| op.deadline != Monotonic::NEVER);
+    at >= since.map_or(op.started_at, |since| since.min(op.started_at)) + BUSY_MS_MAX
 }
 
 /// The outcome of a command that must not reach the engine now: it waits for a cold value, an upstream or a job, or has failed.
@@ -796,7 +797,9 @@ fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, fra
     if turn.engine.has_stubs() {
         match flash::commands::admit(turn, id, command) {
             Verdict::Execute => {}
-            Verdict::Later(_) if !is_starved(turn, id) => return Some(Outcome::Busy),
+            Verdict::Later(_) if !turn.cluster.operations.get(id).is_some_and(|op| is_starved(op, turn.at, None)) => {
+                return Some(Outcome::Busy);
+            }
             Verdict::Later(error) | Verdict::Fail(error) => {
                 reply::put_reply(turn, id, execute, &Reply::Error(error));
                 return Some(Outcome::Done);
@@ -831,7 +834,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let mut reply = turn.engine.execute(command, turn.now);
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
-        if turn.at < op.started_at + BUSY_MS_MAX {
+        if !is_starved(op, turn.at, turn.engine.disk_behind_since()) {
             turn.engine.close_receipt();
             return Outcome::Busy;
         }

@@ -21,7 +21,7 @@ use crate::call::{Fault, batch};
 use crate::command::{Call, Command, Error, Replica, Reply, Set, Typing, Value, Verb};
 use crate::key::Key;
 use crate::limits;
-use crate::time::{Expiry, Timestamp};
+use crate::time::{Expiry, Monotonic, Timestamp};
 use crate::version::Version;
 
 mod chains;
@@ -60,6 +60,8 @@ pub(super) struct Journal {
     presizing: presizing::Presizing,
     holds_answers: bool,
     gate: Gate,
+    /// Since when the log has kept the gate at `Behind`.
+    behind_since: Option<Monotonic>,
     entries: Entries,
     /// Bytes that were logged since writes began to wait.
     overrun_bytes: usize,
@@ -273,6 +275,15 @@ impl Engine {
     /// Whether writes are `Busy` because of the disk.
     pub fn waits_for_disk(&self) -> bool {
         self.journal.gate == Gate::Behind
+    }
+
+    /// Since when writes have been `Busy` because of the disk, if they are.
+    pub(crate) fn disk_behind_since(&self) -> Option<Monotonic> {
+        self.journal.behind_since.filter(|_| self.waits_for_disk())
+    }
+
+    pub(crate) fn set_disk_behind_since(&mut self, since: Option<Monotonic>) {
+        self.journal.behind_since = since;
     }
 
     /// The error of a command that this engine has answered `Busy` for as long as it may wait.

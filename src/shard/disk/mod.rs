@@ -299,6 +299,7 @@ impl Disk {
     fn set_gate(&mut self, shard: &mut Shard, gate: Gate) {
         self.behind_since = (gate == Gate::Behind).then(|| self.behind_since.unwrap_or(self.at));
         shard.engine.set_gate(gate);
+        shard.engine.set_disk_behind_since(self.behind_since);
         shard.engine.charge_buffers(&mut self.charge, self.log.excess_bytes());
     }
 

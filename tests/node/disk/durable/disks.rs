@@ -166,22 +166,22 @@ fn answers_of_a_ring_wait_for_the_disks() {
     }
 }
 
-/// Symptom: a ring answered `OOM` to a write that had waited in vain for the disk, even to a `DEL`.
+/// Symptom: a write that had waited in vain for the disk got `OOM` from its coordinator, and "went away" from another node.
 #[test]
 #[ignore = "slow"]
 fn a_ring_names_the_slow_disk_when_it_refuses_a_write() {
     let site = Site::new();
     let nodes = start_ring(&site, &["--durability", "everysec", "--cores", "1", "--redundancy", "2"]);
     until(|| nodes.iter().all(|node| node.connect().stat("handoff wait 1", "settled") == "yes"));
-    // The key's coordinator: a node that forwards the write reports only its own timeout.
-    let home = Redis::connect(&nodes[0]).ask("JOB HOME key");
-    let owner = nodes.iter().find(|node| home.contains(&format!(":{} ", node.port))).unwrap();
-    let (mut client, value) = (Redis::connect(owner), "v".repeat(50_000));
-    site.switch("hang", true);
-    let refusal = (0..500).map(|_| client.ask(&format!("SET key {value}"))).find(|answer| answer != "OK").unwrap();
-    assert_eq!([refusal, client.ask("DEL key")], [DISK_SLOW; 2]);
-    site.switch("hang", false);
-    until(|| client.ask("DEL key") == "1");
+    let value = "v".repeat(50_000);
+    // One of the nodes coordinates the key, and the other forwards.
+    for mut client in nodes.iter().map(Redis::connect) {
+        site.switch("hang", true);
+        let refusal = (0..500).map(|_| client.ask(&format!("SET key {value}"))).find(|answer| answer != "OK").unwrap();
+        assert_eq!([refusal, client.ask("DEL key")], [DISK_SLOW; 2]);
+        site.switch("hang", false);
+        until(|| client.ask("DEL key") == "1");
+    }
 }
 
 #[test]
