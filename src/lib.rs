@@ -85,7 +85,7 @@ pub(crate) mod users;
 use self::base::random;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub use self::base::{arena, buffer, command, key, latency, limits, metrics, routing, sync, time, version};
-use self::base::{logging, resp, statistic, value};
+use self::base::{channel, logging, resp, statistic, value};
 pub use self::embed::*;
 pub use self::upstream::Upstream;
 

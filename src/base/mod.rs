@@ -6,6 +6,7 @@
 
 pub mod arena;
 pub mod buffer;
+pub(crate) mod channel;
 pub mod command;
 pub mod key;
 pub mod latency;

@@ -19,6 +19,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use serde::Serialize;
 
 use super::statistics::{Facts, overview, replica_info};
+use crate::channel;
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::node::control::Cores;
 use crate::node::control::rpc::{BUSY, PATIENCE, Request};
@@ -92,12 +93,12 @@ pub(super) fn start_with(
 /// Waits for the next request, and meanwhile forgets the subscribers of silent nodes.
 fn receive(requests: &Receiver<MembersRequest>, remote: &mut RemoteSubscribers) -> Option<MembersRequest> {
     while let Some(expiry) = remote.expire(Instant::now()) {
-        match requests.recv_deadline(expiry) {
+        match channel::receive_within(requests, expiry.saturating_duration_since(Instant::now())) {
             Err(RecvTimeoutError::Timeout) => {}
             result => return result.ok(),
         }
     }
-    requests.recv().ok()
+    channel::receive(requests)
 }
 
 /// Passes the messages that another node has published to the pub/sub thread.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Cores;
 use crate::call::Registry;
 use crate::call::jobs::apart::{NoCopy, Snapshot};
+use crate::channel;
 use crate::key::Key;
 use crate::node::start::StartError;
 use crate::routing::Routes;
@@ -47,7 +48,7 @@ fn copy(cores: &Cores, routes: &Routes, place: u8, name: &[u8]) -> Option<Snapsh
     for _ in 0..LENT_TRIES_MAX {
         let name = Box::<[u8]>::from(name);
         let look = move |Core { context, .. }: &mut Core| context.shard.engine.copy_for_job(&name, place, context.now);
-        match cores.start(core, look).recv().ok()? {
+        match channel::receive(&cores.start(core, look))? {
             Err(NoCopy::Lent) => std::thread::sleep(LENT_PAUSE),
             copy => return copy.ok(),
         }

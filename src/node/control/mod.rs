@@ -24,6 +24,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use self::figures::Lines;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
+use crate::channel;
 use crate::command::{Error, Reply};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{ShardId, Ticket};
@@ -119,7 +120,7 @@ pub(in crate::node) fn unboxed<T: 'static>(answer: BoxedAnswer) -> T {
 /// longer than that, it is one piece.
 pub(in crate::node) fn await_answer<T>(answer: &Receiver<T>) -> Option<T> {
     for _ in 0..ANSWER_WAIT.as_millis() / ANSWER_LOOK.as_millis() {
-        match answer.recv_timeout(ANSWER_LOOK) {
+        match channel::receive_within(answer, ANSWER_LOOK) {
             Ok(answer) => return Some(answer),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return None,

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::THREADS_MAX;
+use crate::channel;
 use crate::node::start::start_thread;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -36,7 +37,7 @@ impl Workers {
         if self.threads_count < THREADS_MAX && self.jobs_count.load(Ordering::Relaxed) >= self.threads_count {
             let (jobs, jobs_count) = (self.receiver.clone(), self.jobs_count.clone());
             let work = move || {
-                for job in jobs {
+                for job in channel::messages(jobs) {
                     job();
                     jobs_count.fetch_sub(1, Ordering::Relaxed);
                 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, bounded};
 
+use crate::channel;
 use crate::node::control::Cores;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::mesh::catch_up;
@@ -39,7 +40,7 @@ impl Inbox {
     /// Waits for the next request; `None` when the cores have ended.
     pub fn take(&mut self) -> Option<ControlRequest> {
         self.covered_count = self.covered_count.saturating_sub(1);
-        let Some(request) = self.ahead.pop_front() else { return self.requests.recv().ok() };
+        let Some(request) = self.ahead.pop_front() else { return channel::receive(&self.requests) };
         if let OwnedControl::Channels(ChannelRequest::Listen { kind, name }) = &request.control {
             self.subscribers.remove(*kind, name, (request.core, request.ticket.connection, request.ticket.generation));
         }
@@ -79,7 +80,8 @@ impl Inbox {
         let answers: Vec<_> = (0..self.overdue.len()).map(|core| self.ask(core)).collect();
         for (overdue, answer) in self.overdue.iter_mut().zip(answers) {
             if let Some(answer) = answer {
-                *overdue = (answer.recv_deadline(deadline) == Err(RecvTimeoutError::Timeout)).then_some(answer);
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                *overdue = (channel::receive_within(&answer, timeout) == Err(RecvTimeoutError::Timeout)).then_some(answer);
             }
         }
     }

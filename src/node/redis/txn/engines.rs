@@ -7,6 +7,7 @@
 //! engine (`local`, `watches`, `blocking`).
 
 use super::{Transactions, by_core};
+use crate::channel;
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::routing::ShardId;
@@ -53,7 +54,7 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
             answers
         }));
     }
-    for (index, answer) in asked.iter().filter_map(|answers| answers.recv().ok()).flatten() {
+    for (index, answer) in asked.iter().filter_map(channel::receive).flatten() {
         answers[index] = answer;
     }
     answers

@@ -25,6 +25,7 @@ use crate::call::images::{Bounds, Growth, Image, Images, Saved};
 use crate::call::scripts::BUSY;
 use crate::call::words::with_words;
 use crate::call::{Fault, Protocol, Registry, flag};
+use crate::channel;
 use crate::engine::DISK_SLOW;
 use crate::engine::flash::CopyNeed;
 use crate::key::KeyName;
@@ -251,7 +252,7 @@ pub(super) fn await_batches(
         let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, run))).collect();
         for (core, is_done) in asked {
             let answer = loop {
-                match is_done.recv_timeout(SILENCE_LOOK) {
+                match channel::receive_within(&is_done, SILENCE_LOOK) {
                     Err(RecvTimeoutError::Timeout) if gives_up() => return false,
                     Err(RecvTimeoutError::Timeout) => {}
                     answer => break answer,
@@ -363,7 +364,7 @@ pub(super) fn give_back(
 fn await_sync(transactions: &Transactions, core: usize) {
     let (sender, synced) = bounded(1);
     transactions.tell(core, move |core| core.when_synced_here(move |_| _ = sender.send(())));
-    _ = synced.recv_timeout(DISK_TIMEOUT);
+    _ = channel::receive_within(&synced, DISK_TIMEOUT);
 }
 
 /// A key on the way back to its core.

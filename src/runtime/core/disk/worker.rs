@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use crate::channel;
 use crate::disk::Fault;
 use crate::routing::ShardId;
 use crate::runtime::os::disk_files::Job;
@@ -32,7 +33,7 @@ impl Worker {
         let ((jobs, queue), (results, finished)) = (unbounded::<Job>(), unbounded());
         std::thread::Builder::new().name(format!("pbcache-io-{}", core.0)).spawn(move || {
             sys::unpin_thread();
-            for mut job in queue {
+            for mut job in channel::messages(queue) {
                 let result = job.run();
                 _ = results.send((job, result));
                 shared.cores[usize::from(core.0)].ring_doorbell();
@@ -57,6 +58,6 @@ impl Worker {
     /// Blocks until the oldest job has finished, and returns it; `None` if there is no job.
     pub fn wait(&mut self) -> Option<Finished> {
         self.jobs_count = self.jobs_count.checked_sub(1)?;
-        self.finished.recv().ok()
+        channel::receive(&self.finished)
     }
 }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use crate::channel;
 use crate::engine::flash::{Ask, Device, Errno, Finished};
 use crate::limits;
 use crate::routing::ShardId;
@@ -53,7 +54,7 @@ impl TimedFiles {
         let ((asks, queue), (results, finished), files) = (unbounded::<Ask>(), unbounded(), self.files.clone());
         let serve = move || {
             sys::unpin_thread();
-            queue.into_iter().for_each(|ask| _ = results.send(files.finish(ask)));
+            channel::messages(queue).for_each(|ask| _ = results.send(files.finish(ask)));
         };
         std::thread::Builder::new().name(format!("pbcache-flash-{}", self.core.0)).spawn(serve).ok()?;
         Some(Thread { asks, finished })
@@ -72,7 +73,7 @@ impl Device for TimedFiles {
         };
         let start = Instant::now();
         _ = thread.asks.send(ask);
-        let finished = thread.finished.recv_timeout(Duration::from_millis(left_ms + USUAL_MS)).ok();
+        let finished = channel::receive_within(&thread.finished, Duration::from_millis(left_ms + USUAL_MS)).ok();
         let slow_ms = (start.elapsed().as_millis() as u64).saturating_sub(USUAL_MS);
         self.left_ms.store(left_ms.saturating_sub(slow_ms), Relaxed);
         self.is_stalled.store(finished.is_none(), Relaxed);

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use crate::channel;
 use crate::engine::flash::{Action, Ask, Device, Finished};
 use crate::routing::ShardId;
 use crate::runtime::os::flash_files::FlashFiles;
@@ -31,7 +32,7 @@ impl Workers {
             let (files, shared, results): (_, _, Sender<Finished>) = (files.clone(), shared.clone(), results.clone());
             std::thread::Builder::new().name(format!("pbcache-flash-{}", core.0)).spawn(move || {
                 sys::unpin_thread();
-                for ask in queue {
+                for ask in channel::messages(queue) {
                     _ = results.send(files.finish(ask));
                     shared.cores[usize::from(core.0)].ring_doorbell();
                 }

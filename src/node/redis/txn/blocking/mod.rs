@@ -36,6 +36,7 @@ use self::rounds::Follower;
 use super::{Precedence, Ran, Transactions, engines, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
+use crate::channel;
 use crate::command::Call;
 use crate::engine::Engine;
 use crate::key::KeyName;
@@ -292,7 +293,8 @@ fn is_checked_by_holder(transactions: &Transactions, command: &Blocking) -> bool
 }
 
 pub(super) fn is_there(transactions: &Transactions, client: Client) -> bool {
-    transactions.cores.start(client.core.0.into(), move |core| blocking::is_there(core, client.ticket)).recv() == Ok(true)
+    let is_there = transactions.cores.start(client.core.0.into(), move |core| blocking::is_there(core, client.ticket));
+    channel::receive(&is_there) == Some(true)
 }
 
 /// Sends a reply, or puts its elements back if the client has disconnected.
@@ -300,7 +302,7 @@ pub(super) fn deliver(transactions: &mut Transactions, client: Client, command: 
     transactions.tell_events();
     // Without a timeout: only the core knows whether the elements were sent.
     let delivered = transactions.cores.start(client.core.0.into(), move |core| blocking::deliver(core, client.ticket, answer));
-    let Ok(Err(answer)) = delivered.recv() else { return };
+    let Some(Err(answer)) = channel::receive(&delivered) else { return };
     let Some(undo) = command.undo(&answer) else { return };
     put_back(transactions, undo);
     transactions.tell_events();

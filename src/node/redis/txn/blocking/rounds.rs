@@ -23,6 +23,7 @@ use super::readers::Readers;
 use super::supply::Supply;
 use super::{Claimed, LOOKS_MAX, ask_kind, deliver, ends_wait, finish, is_there, read_kind, remove};
 use crate::call::Kind;
+use crate::channel;
 use crate::key::KeyName;
 use crate::node::redis::txn::{Precedence, Ran, Transactions};
 use crate::runtime::core::ToCore;
@@ -114,12 +115,12 @@ impl Rounds {
     /// Waits for a request, and counts a reply to a round as a timeout.
     pub fn receive(&self, requests: &Receiver<ControlRequest>, timeout: Duration) -> Result<ControlRequest, RecvTimeoutError> {
         if self.running.is_empty() {
-            return requests.recv_timeout(timeout);
+            return channel::receive_within(requests, timeout);
         }
         let mut select = self.select();
         select.recv(requests);
         _ = select.ready_timeout(timeout);
-        requests.recv_timeout(Duration::ZERO)
+        channel::receive_within(requests, Duration::ZERO)
     }
 }
 
