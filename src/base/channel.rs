@@ -43,6 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the sender is on another thread")]
     fn a_wait_ends_with_a_message_its_timeout_or_the_last_sender() {
         let (sender, receiver) = unbounded();
         for timeout in [Duration::ZERO, Duration::from_millis(2)] {
