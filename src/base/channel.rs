@@ -3,7 +3,7 @@
 //! `Receiver::recv` and its kin call `sched_yield` four times before they sleep. While other threads want the CPU, each call
 //! gives away a time slice, and no sender can cut it short. A thread that sleeps is woken at once.
 //!
-//! Lives here: the waits. Not here: the channels (`crossbeam_channel`).
+//! Lives here: the waits, and unsafe code only in their test. Not here: the channels (`crossbeam_channel`).
 
 use std::time::Duration;
 
@@ -36,11 +36,35 @@ pub(crate) fn messages<T>(receiver: Receiver<T>) -> impl Iterator<Item = T> {
     std::iter::from_fn(move || receive(&receiver))
 }
 
-#[cfg(test)]
+// Miri has its own `sched_yield`.
+#[cfg(all(test, not(miri)))]
 mod tests {
+    use std::cell::Cell;
+
     use crossbeam_channel::unbounded;
 
     use super::*;
+
+    thread_local! {
+        static YIELDS_COUNT: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Takes the place of the C library's function in the unit tests, and counts its calls.
+    #[unsafe(no_mangle)]
+    extern "C" fn sched_yield() -> libc::c_int {
+        YIELDS_COUNT.set(YIELDS_COUNT.get() + 1);
+        // SAFETY: this system call has no arguments.
+        unsafe { libc::syscall(libc::SYS_sched_yield) as libc::c_int }
+    }
+
+    #[test]
+    fn a_wait_does_not_yield_where_the_channel_would() {
+        let ((_sender, receiver), timeout, before) = (unbounded::<()>(), Duration::from_millis(2), YIELDS_COUNT.get());
+        _ = receive_within(&receiver, timeout);
+        assert_eq!(YIELDS_COUNT.get(), before);
+        _ = receiver.recv_timeout(timeout);
+        assert!(YIELDS_COUNT.get() > before, "the channel no longer yields: use it in place of this module");
+    }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the sender is on another thread")]
