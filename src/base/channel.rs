@@ -37,7 +37,8 @@ pub(crate) fn messages<T>(receiver: Receiver<T>) -> impl Iterator<Item = T> {
 }
 
 // Miri has its own `sched_yield`.
-#[cfg(all(test, not(miri)))]
+#[cfg(not(miri))]
+#[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
