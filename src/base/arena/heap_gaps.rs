@@ -27,6 +27,8 @@ pub(super) struct HeapGaps {
     count: Mutex<Count>,
     /// `Arena::items_heap_bytes` below which the alarm is raised; 0 while nobody waits for it.
     alarm_bytes: AtomicUsize,
+    /// The highest `Arena::charged_bytes` before any discharge. Measurements would miss a peak that lies between two of them.
+    peak_bytes: AtomicUsize,
     alarm: Sender<()>,
     alarms: Receiver<()>,
 }
@@ -44,11 +46,27 @@ struct Count {
 impl Default for HeapGaps {
     fn default() -> Self {
         let (alarm, alarms) = bounded(1);
-        Self { count: Mutex::default(), alarm_bytes: AtomicUsize::new(0), alarm, alarms }
+        Self { count: Mutex::default(), alarm_bytes: AtomicUsize::new(0), peak_bytes: AtomicUsize::new(0), alarm, alarms }
+    }
+}
+
+impl HeapGaps {
+    #[inline]
+    pub(super) fn note_peak(&self, charged_bytes: usize) {
+        // The load keeps the cache line shared among the cores.
+        if charged_bytes > self.peak_bytes.load(Relaxed) {
+            self.peak_bytes.fetch_max(charged_bytes, Relaxed);
+        }
     }
 }
 
 impl Arena {
+    /// The bytes that the heap has freed since its peak. It cannot have more gaps than that.
+    pub(crate) fn heap_freed_bytes(&self) -> usize {
+        let live_bytes = self.charged_bytes().saturating_sub(self.charged_for(Purpose::HeapGaps));
+        self.heap_gaps.peak_bytes.load(Relaxed).saturating_sub(live_bytes)
+    }
+
     /// Counts the measured gaps. The alarm is raised when the items have freed `step_bytes` more of the heap.
     pub(crate) fn note_heap_gaps(&self, measured_bytes: usize, step_bytes: usize) {
         let (count, items_bytes) = (&mut *lock(&self.heap_gaps.count), self.items_heap_bytes());
@@ -132,6 +150,18 @@ mod tests {
         arena.note_heap_gaps(deleted_bytes, MB);
         assert!(!arena.has_free(1));
         arena
+    }
+
+    #[test]
+    fn a_peak_between_two_measurements_counts() {
+        let arena = Arena::new(64 * MB, 64 * MB, 1).unwrap();
+        assert!(arena.charge(50 * MB));
+        assert_eq!(arena.heap_freed_bytes(), 0);
+        assert!(arena.charge(10 * MB));
+        arena.discharge(30 * MB);
+        arena.discharge(MB);
+        arena.note_heap_gaps(20 * MB, MB);
+        assert_eq!(arena.heap_freed_bytes(), 31 * MB);
     }
 
     #[test]

@@ -263,7 +263,7 @@ impl Arena {
 
     /// Gives back what `charge` or `charge_used` counted.
     pub fn discharge(&self, bytes: usize) {
-        self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.heap_gaps.note_peak(self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed));
         self.uncount(bytes);
     }
 
