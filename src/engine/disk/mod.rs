@@ -282,10 +282,6 @@ impl Engine {
         self.journal.behind_since.filter(|_| self.waits_for_disk())
     }
 
-    pub(crate) fn set_disk_behind_since(&mut self, since: Option<Monotonic>) {
-        self.journal.behind_since = since;
-    }
-
     /// The error of a command that this engine has answered `Busy` for as long as it may wait.
     #[cold]
     pub(crate) fn timeout_error(&self) -> Error {
@@ -368,6 +364,12 @@ impl Engine {
     pub(crate) fn set_gate(&mut self, gate: Gate) {
         self.journal.gate = gate;
         self.journal.review();
+    }
+
+    /// Sets the gate as the log demands at this moment. `set_gate` alone is for a command that passes it, and restores it.
+    pub(crate) fn set_log_gate(&mut self, gate: Gate, at: Monotonic) {
+        self.journal.behind_since = (gate == Gate::Behind).then(|| self.journal.behind_since.unwrap_or(at));
+        self.set_gate(gate);
     }
 
     pub(crate) fn set_durable(&mut self, position: u64) {

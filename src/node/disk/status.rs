@@ -187,7 +187,7 @@ impl Published {
     pub fn update(&self, disk: Option<&Disk>, shard: &Shard) {
         let mut figures = self.core(shard);
         figures.trouble = disk.and_then(|disk| disk.storage().trouble()).cloned();
-        figures.refusal = disk.and_then(Disk::refusal);
+        figures.refusal = disk.and_then(|disk| disk.refusal(shard));
         figures.log = disk.map(|disk| disk.storage().status()).unwrap_or_default();
         figures.live_bytes = shard.engine.log_need_bytes();
         figures.is_rewriting = disk.is_some_and(Disk::is_rewriting);

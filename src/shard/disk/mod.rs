@@ -52,8 +52,6 @@ pub struct Disk {
     is_named: bool,
     refuses_writes: bool,
     takes_only_deletes: bool,
-    /// Since when writes have had to wait.
-    behind_since: Option<Monotonic>,
     /// The moment of the latest call.
     at: Monotonic,
 }
@@ -100,7 +98,6 @@ impl Disk {
             is_named: true,
             refuses_writes: false,
             takes_only_deletes: false,
-            behind_since: None,
             at: Monotonic::LONG_AGO,
         };
         disk.set_mode(shard, syncing);
@@ -257,8 +254,8 @@ impl Disk {
     }
 
     /// Why writes are refused although the log has no trouble.
-    pub(crate) fn refusal(&self) -> Option<&'static str> {
-        match self.behind_since {
+    pub(crate) fn refusal(&self, shard: &Shard) -> Option<&'static str> {
+        match shard.engine.disk_behind_since() {
             Some(since) if self.at >= since + BEHIND_TOLD_MS => {
                 Some("the disk does not keep up with the writes; check the disk")
             }
@@ -297,9 +294,7 @@ impl Disk {
     }
 
     fn set_gate(&mut self, shard: &mut Shard, gate: Gate) {
-        self.behind_since = (gate == Gate::Behind).then(|| self.behind_since.unwrap_or(self.at));
-        shard.engine.set_gate(gate);
-        shard.engine.set_disk_behind_since(self.behind_since);
+        shard.engine.set_log_gate(gate, self.at);
         shard.engine.charge_buffers(&mut self.charge, self.log.excess_bytes());
     }
 
