@@ -120,7 +120,9 @@ impl Rounds {
         let mut select = self.select();
         select.recv(requests);
         _ = select.ready_timeout(timeout);
-        channel::receive_within(requests, Duration::ZERO)
+        requests
+            .try_recv()
+            .map_err(|error| if error.is_empty() { RecvTimeoutError::Timeout } else { RecvTimeoutError::Disconnected })
     }
 }
 
