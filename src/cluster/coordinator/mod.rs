@@ -13,7 +13,7 @@
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
 //!   plain_gets   these steps, inlined for a plain get     majority       stops a minority from building on kept values
-//!   long_commands   leaves them to the core's own thread
+//!   starvation   ends the wait of a `Busy` request        long_commands  leaves them to the core's own thread
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
@@ -38,9 +38,11 @@ mod pins;
 pub(crate) mod plain_gets;
 pub(super) mod reads;
 pub(super) mod records;
+mod starvation;
 
 use self::cross_core::Way;
 use self::records::Obstacle;
+use self::starvation::{has_outwaited_log, has_timed_out};
 use super::drain::Drain;
 use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
@@ -61,7 +63,6 @@ use crate::call::databases::records::Record;
 use crate::command::{Command, Effect, Error, Reply, Verb};
 use crate::engine::flash::{Fetch, Urgency};
 use crate::key::Encoding;
-use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{self, FoundFlags, Frame, FrameError};
 use crate::protocol::{self, Framing, Head};
@@ -783,13 +784,6 @@ fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> Op
     })
 }
 
-/// Whether a `Busy` request has waited so long that it gets an error.
-fn is_starved(op: &Operation, at: Monotonic, disk_behind_since: Option<Monotonic>) -> bool {
-    // Another node's write is rejected at its deadline, and returns as a new request: only the disk knows how long it has waited.
-    let since = disk_behind_since.filter(|_| op.deadline != Monotonic::NEVER);
-    at >= since.map_or(op.started_at, |since| since.min(op.started_at)) + BUSY_MS_MAX
-}
-
 /// The outcome of a command that must not reach the engine now: it waits for a cold value, an upstream or a job, or has failed.
 #[inline]
 fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, framing: &Framing<'_>) -> Option<Outcome> {
@@ -797,7 +791,7 @@ fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, fra
     if turn.engine.has_stubs() {
         match flash::commands::admit(turn, id, command) {
             Verdict::Execute => {}
-            Verdict::Later(_) if !turn.cluster.operations.get(id).is_some_and(|op| is_starved(op, turn.at, None)) => {
+            Verdict::Later(_) if !turn.cluster.operations.get(id).is_some_and(|op| has_timed_out(op, turn.engine, turn.at)) => {
                 return Some(Outcome::Busy);
             }
             Verdict::Later(error) | Verdict::Fail(error) => {
@@ -834,7 +828,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let mut reply = turn.engine.execute(command, turn.now);
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
-        if !is_starved(op, turn.at, turn.engine.disk_behind_since()) {
+        if !has_timed_out(op, turn.engine, turn.at) && !has_outwaited_log(op, turn.engine, turn.at) {
             turn.engine.close_receipt();
             return Outcome::Busy;
         }
@@ -893,5 +887,3 @@ fn begin_copies(turn: &mut Turn<'_>, id: OperationId, version: Version) -> Outco
 
 /// Most hops of a command before it is executed: the first receiver executes or forwards it, the second executes it.
 pub(super) const HOPS_MAX: u8 = 2;
-/// Longest wait of a `Busy` request, in milliseconds: it gets its error before its sender gives up.
-const BUSY_MS_MAX: u64 = limits::STARVED_MS_MAX * 4 / 5;

@@ -172,7 +172,8 @@ impl Engine {
         if let Some(Flash { statistics, .. }) = self.flash.as_deref_mut() {
             *if is_slow { &mut statistics.evicted_disk_slow } else { &mut statistics.evicted_unreadable } += 1;
         }
-        self.evict(found.place, hash, false);
+        // In a ring, the ghost makes a get ask the other owners.
+        self.evict(found.place, hash, true);
         Fetch::Evicted
     }
 

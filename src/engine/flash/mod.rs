@@ -264,7 +264,9 @@ impl Engine {
 
     /// Whether I/O has been under way for so long that a `Busy` command probably waits for it.
     pub(crate) fn is_flash_slow(&self) -> bool {
-        self.flash.as_ref().is_some_and(|flash| flash.writes.waited_ms(self.now).max(flash.reads.waited_ms(self.now)) > SLOW_MS)
+        let Some(Flash { reads, writes, .. }) = self.flash.as_deref() else { return false };
+        // The reads of a hung disk have ended, by their timeout.
+        reads.is_hung() || writes.waited_ms(self.now).max(reads.waited_ms(self.now)) > SLOW_MS
     }
 
     /// Runs work whose caller cannot retry it. Where a command would be `Busy` for the tier, the core waits for the disk instead.
@@ -341,7 +343,7 @@ impl Engine {
 /// I/O that takes longer than this is named as the cause when a command times out, in milliseconds.
 const SLOW_MS: u64 = 1000;
 /// A disk that ends no request for this many milliseconds is hung. Commands learn that before their own timeout.
-const HUNG_MS: u64 = crate::limits::STARVED_MS_MAX * 4 / 5;
+pub(crate) const HUNG_MS: u64 = crate::limits::STARVED_MS_MAX * 4 / 5;
 /// While I/O is under way, a sound core ticks far more often than this, in milliseconds.
 const TICK_MS_MAX: u64 = 250;
 /// An idle core ticks more often than this.

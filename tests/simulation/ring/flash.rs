@@ -12,11 +12,19 @@ use crate::stories::{Story, plan_of};
 use crate::world::flash::FlashFile;
 use crate::world::{Plan, World};
 
-/// Two nodes and a spare one, with a file for each of the first.
+/// Two nodes and a spare one.
+fn world_of(redundancy: usize, mistake: Option<Mistake>) -> World {
+    World::new(Plan { nodes: 2, spare: 1, memory_bytes: 4 << 20, ..plan_of(vec![1; 3], redundancy, mistake) }, 1)
+}
+
 fn kept_ring(redundancy: usize, mistake: Option<Mistake>, files: [FlashFile; 2]) -> Story {
-    let plan = Plan { nodes: 2, spare: 1, memory_bytes: 4 << 20, ..plan_of(vec![1; 3], redundancy, mistake) };
-    let mut world = World::new(plan, 1);
+    let mut world = world_of(redundancy, mistake);
     keep_all(&mut world);
+    with_files(world, files)
+}
+
+/// Gives each of the first two nodes a file.
+fn with_files(mut world: World, files: [FlashFile; 2]) -> Story {
     world.outfit.flash = files.into_iter().enumerate().collect();
     (0..2).for_each(|node| world.furnish(node));
     Story::of_world(world)
@@ -86,6 +94,27 @@ fn a_value_that_cannot_be_read_comes_from_its_replica() {
     files[0].disk.fail_writes(true);
     assert_eq!(lost_count(&mut story, &keys[100..]), 0);
     assert!(flash::statistics(&story.world.nodes[0].cores[0].engine).read_errors_count > 0);
+}
+
+/// Symptom: the requests that met a hung disk first got an error. Cause: they timed out together with their read.
+#[test]
+fn a_value_on_a_hung_disk_comes_from_its_replica() {
+    let requests = [("get @\r\n", "VALUE"), ("append @ 0 0 1\r\nx\r\n", "STORED"), ("touch @ 999\r\n", "TOUCHED")];
+    for (is_kept, client_node) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
+        for (request, answer) in requests {
+            let files = [FlashFile::slow(1), FlashFile::slow(1)];
+            let mut story =
+                if is_kept { kept_ring(2, None, files.clone()) } else { with_files(world_of(2, None), files.clone()) };
+            let keys: Vec<String> = (0..1000).map(|number| format!("k{number}")).collect();
+            keys.iter().for_each(|key| set(&mut story, key));
+            let key = keys[100..].iter().find(|key| story.world.owners_of(key)[0] == 0).unwrap();
+            story.pause(1000);
+            files[0].hang();
+            let (since, found) = (story.world.now, story.ask(client_node, &request.replace('@', key)));
+            assert!(found.starts_with(answer), "{request} at node {client_node}, kept: {is_kept}: {found:.80}");
+            assert!(story.world.now > since + 3000, "the value was not cold");
+        }
+    }
 }
 
 /// Symptom: the replicas that no client reads stayed damaged, until the sound ones were lost too.

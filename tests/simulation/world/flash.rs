@@ -3,6 +3,8 @@
 //! Lives here: attaching the tier, and its I/O. Not here: the device (`testing::flash`), the runs (`ring::flash`, `ring::combined`).
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use pbcache::buffer::Buffer;
 use pbcache::command::{Command, Error, Reply};
@@ -19,24 +21,30 @@ pub struct FlashFile {
     delay_ms_max: u64,
     /// All values spill before each command, and not only when memory is needed.
     spills_at_once: bool,
+    is_hung: Arc<AtomicBool>,
 }
 
 impl FlashFile {
     /// A file for values that are cold at once.
     pub fn eager() -> Self {
-        Self { disk: Arc::default(), delay_ms_max: 20, spills_at_once: true }
+        Self { disk: Arc::default(), delay_ms_max: 20, spills_at_once: true, is_hung: Arc::default() }
     }
 
     /// A file for values that spill when memory is needed.
     pub fn slow(delay_ms_max: u64) -> Self {
-        Self { disk: Arc::default(), delay_ms_max, spills_at_once: false }
+        Self { disk: Arc::default(), delay_ms_max, spills_at_once: false, is_hung: Arc::default() }
+    }
+
+    /// From now on, no request ends.
+    pub fn hang(&self) {
+        self.is_hung.store(true, Relaxed);
     }
 }
 
 /// The tier of a running node.
 pub(super) struct Flash {
     tier: Tier,
-    delay_ms_max: u64,
+    file: FlashFile,
     in_flight: Vec<InFlight>,
 }
 
@@ -53,7 +61,7 @@ impl World {
         let tier = Tier::new(file.disk.clone(), REGIONS_COUNT, REGION_BYTES, node.cores.len() as u16);
         let options = Options { value_bytes_min: 256, is_compressed: false, write_bytes_per_s: 0, is_durable };
         node.cores.iter_mut().for_each(|shard| tier.attach(&mut shard.engine, options, file.spills_at_once));
-        node.flash = Some(Flash { tier, delay_ms_max: file.delay_ms_max, in_flight: Vec::new() });
+        node.flash = Some(Flash { tier, file: file.clone(), in_flight: Vec::new() });
     }
 
     /// Frees the regions to which the logs of a node do not point.
@@ -64,15 +72,15 @@ impl World {
     /// Begins the new requests of a core, and ends those that are due by `until`. The core does not sleep meanwhile.
     pub(super) fn run_flash(&mut self, node: usize, core: usize, until: u64) {
         let node = &mut self.nodes[node];
-        let Some(Flash { tier, delay_ms_max, in_flight }) = &mut node.flash else { return };
+        let Some(Flash { tier, file, in_flight }) = &mut node.flash else { return };
         let engine = &mut node.cores[core].engine;
         while let Some(request) = flash::poll(engine) {
-            in_flight.push(InFlight { core, ends_at: self.now + self.random.below(*delay_ms_max), request });
+            in_flight.push(InFlight { core, ends_at: self.now + self.random.below(file.delay_ms_max), request });
         }
         if !in_flight.is_empty() {
             node.ticked[core].1 = 0;
         }
-        let due = in_flight.extract_if(.., |it| it.core == core && it.ends_at <= until);
+        let due = in_flight.extract_if(.., |it| it.core == core && it.ends_at <= until && !file.is_hung.load(Relaxed));
         due.for_each(|it| tier.finish(engine, it.request));
     }
 
