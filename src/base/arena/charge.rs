@@ -80,7 +80,7 @@ impl Charge {
         let all_bytes = &arena.charges[self.purpose as usize];
         let with_more = |all: usize| Some(all + more_bytes).filter(|all| *all <= all_bytes_max);
         all_bytes.try_update(Relaxed, Relaxed, with_more).map_err(|_| Shortage::Requests)?;
-        if !arena.charge(more_bytes) {
+        if !arena.charge_to(&arena.purposes_bytes, more_bytes) {
             all_bytes.fetch_sub(more_bytes, Relaxed);
             return Err(Shortage::Memory(more_bytes));
         }
@@ -110,7 +110,11 @@ impl std::fmt::Debug for Charge {
 impl Arena {
     pub(super) fn change_charge(&self, purpose: Purpose, before: usize, after: usize) {
         self.charges[purpose as usize].fetch_add(after.wrapping_sub(before), Relaxed);
-        if after > before { self.charge_used(after - before) } else { self.discharge(before - after) }
+        if after > before {
+            return self.charge_used_to(&self.purposes_bytes, after - before);
+        }
+        self.purposes_bytes.fetch_sub(before - after, Relaxed);
+        self.uncount(before - after);
     }
 
     /// The bytes that are charged for a purpose.

@@ -27,7 +27,7 @@ pub(super) struct HeapGaps {
     count: Mutex<Count>,
     /// `Arena::items_heap_bytes` below which the alarm is raised; 0 while nobody waits for it.
     alarm_bytes: AtomicUsize,
-    /// The highest `Arena::charged_bytes` before any discharge. Measurements would miss a peak that lies between two of them.
+    /// The highest `Arena::items_heap_bytes` before any discharge. Measurements would miss a peak that lies between two of them.
     peak_bytes: AtomicUsize,
     alarm: Sender<()>,
     alarms: Receiver<()>,
@@ -52,19 +52,18 @@ impl Default for HeapGaps {
 
 impl HeapGaps {
     #[inline]
-    pub(super) fn note_peak(&self, charged_bytes: usize) {
+    pub(super) fn note_peak(&self, items_bytes: usize) {
         // The load keeps the cache line shared among the cores.
-        if charged_bytes > self.peak_bytes.load(Relaxed) {
-            self.peak_bytes.fetch_max(charged_bytes, Relaxed);
+        if items_bytes > self.peak_bytes.load(Relaxed) {
+            self.peak_bytes.fetch_max(items_bytes, Relaxed);
         }
     }
 }
 
 impl Arena {
-    /// The bytes that the heap has freed since its peak. It cannot have more gaps than that.
-    pub(crate) fn heap_freed_bytes(&self) -> usize {
-        let live_bytes = self.charged_bytes().saturating_sub(self.charged_for(Purpose::HeapGaps));
-        self.heap_gaps.peak_bytes.load(Relaxed).saturating_sub(live_bytes)
+    /// The bytes that collections and indexes have freed since their peak.
+    pub(crate) fn items_freed_bytes(&self) -> usize {
+        self.heap_gaps.peak_bytes.load(Relaxed).saturating_sub(self.items_heap_bytes())
     }
 
     /// Counts the measured gaps. The alarm is raised when the items have freed `step_bytes` more of the heap.
@@ -117,7 +116,7 @@ impl Arena {
 
     /// The charged bytes of collections and indexes. Those of buffers come and go with each turn.
     fn items_heap_bytes(&self) -> usize {
-        self.charged_bytes().saturating_sub(self.charges().map(|(_, bytes)| bytes).sum())
+        self.items_heap_bytes.load(Relaxed)
     }
 
     /// The caller holds the lock of the count.
@@ -138,6 +137,7 @@ const GRACE_BYTES_MIN: usize = 2 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::arena::Charge;
 
     const MB: usize = 1 << 20;
 
@@ -156,12 +156,15 @@ mod tests {
     fn a_peak_between_two_measurements_counts() {
         let arena = Arena::new(64 * MB, 64 * MB, 1).unwrap();
         assert!(arena.charge(50 * MB));
-        assert_eq!(arena.heap_freed_bytes(), 0);
+        assert_eq!(arena.items_freed_bytes(), 0);
         assert!(arena.charge(10 * MB));
+        let mut buffers = Charge::new(Purpose::Connections);
+        buffers.resize(&arena, 3 * MB);
         arena.discharge(30 * MB);
         arena.discharge(MB);
+        drop(buffers);
         arena.note_heap_gaps(20 * MB, MB);
-        assert_eq!(arena.heap_freed_bytes(), 31 * MB);
+        assert_eq!(arena.items_freed_bytes(), 31 * MB);
     }
 
     #[test]

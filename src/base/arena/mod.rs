@@ -59,7 +59,9 @@ pub struct Arena {
     chunks: Pool,
     pages: Pool,
     // The padded counters change with requests, while every turn of every core reads `wanted_bytes` and the limit.
-    charged_bytes: Padded<AtomicUsize>,
+    /// The charged bytes of collections and indexes, and those of all `charges`.
+    items_heap_bytes: Padded<AtomicUsize>,
+    purposes_bytes: Padded<AtomicUsize>,
     used_bytes: Padded<AtomicUsize>,
     limit_bytes: AtomicUsize,
     first_limit_bytes: usize,
@@ -115,7 +117,8 @@ impl Arena {
             chunks: Pool::new(body::CHUNK_BYTES, ceiling_bytes, true)?,
             // Small pages: a huge one would be resident as a whole when the first of its pages is used.
             pages: Pool::new(PAGE_BYTES, ceiling_bytes, false)?,
-            charged_bytes: Padded::default(),
+            items_heap_bytes: Padded::default(),
+            purposes_bytes: Padded::default(),
             used_bytes: Padded::default(),
             limit_bytes: AtomicUsize::new(limit_bytes),
             first_limit_bytes: limit_bytes,
@@ -246,24 +249,32 @@ impl Arena {
 
     /// Counts `bytes` that live outside the units against the limit. False (and nothing counted) when they do not fit.
     pub fn charge(&self, bytes: usize) -> bool {
+        self.charge_to(&self.items_heap_bytes, bytes)
+    }
+
+    fn charge_to(&self, sum_bytes: &AtomicUsize, bytes: usize) -> bool {
         if !self.count(bytes) {
             return false;
         }
-        self.charged_bytes.fetch_add(bytes, Ordering::Relaxed);
+        sum_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.trim();
         true
     }
 
     /// Counts `bytes` that are in use already, whether they fit or not: above the limit, cores give segments back in their ticks.
     pub fn charge_used(&self, bytes: usize) {
+        self.charge_used_to(&self.items_heap_bytes, bytes);
+    }
+
+    fn charge_used_to(&self, sum_bytes: &AtomicUsize, bytes: usize) {
         self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.charged_bytes.fetch_add(bytes, Ordering::Relaxed);
+        sum_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.trim();
     }
 
     /// Gives back what `charge` or `charge_used` counted.
     pub fn discharge(&self, bytes: usize) {
-        self.heap_gaps.note_peak(self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed));
+        self.heap_gaps.note_peak(self.items_heap_bytes.fetch_sub(bytes, Ordering::Relaxed));
         self.uncount(bytes);
     }
 
@@ -303,7 +314,7 @@ impl Arena {
 
     /// Used bytes that live outside the units.
     pub(crate) fn charged_bytes(&self) -> usize {
-        self.charged_bytes.load(Ordering::Relaxed)
+        self.items_heap_bytes.load(Ordering::Relaxed) + self.purposes_bytes.load(Ordering::Relaxed)
     }
 
     fn count(&self, bytes: usize) -> bool {
@@ -344,7 +355,7 @@ impl Arena {
     /// Bytes of units with resident pages, and charged bytes.
     pub(crate) fn resident_bytes(&self) -> usize {
         let pools = [&self.segments, &self.chunks, &self.pages];
-        pools.iter().map(|pool| pool.resident_bytes()).sum::<usize>() + self.charged_bytes.load(Ordering::Relaxed)
+        pools.iter().map(|pool| pool.resident_bytes()).sum::<usize>() + self.charged_bytes()
     }
 
     /// Hands the pages of all free units back to the system.

@@ -23,6 +23,8 @@ pub(in crate::node) struct Heap {
     arena: Arc<Arena>,
     /// Anonymous memory beside the arena that is no waste, in bytes.
     allowed_bytes: usize,
+    /// Most bytes that were charged at any look. Buffers that come and go between two looks do not count: they reuse their gaps.
+    peak_bytes: usize,
     /// Least memory beside the arena since the last trim, in bytes.
     trimmed_bytes: usize,
     pub look_at: Instant,
@@ -55,12 +57,14 @@ impl Heap {
         let (allowed_bytes, trimmed_bytes) = (*ALLOWED_BYTES.get()?, beside_bytes(arena)?);
         let (allowed_bytes, now) = (allowed_bytes.max(trimmed_bytes), Instant::now());
         let arena = arena.clone();
-        Some(Self { arena, allowed_bytes, trimmed_bytes, look_at: now, trim_at: now, hurried_trim_at: now })
+        Some(Self { arena, allowed_bytes, peak_bytes: 0, trimmed_bytes, look_at: now, trim_at: now, hurried_trim_at: now })
     }
 
     /// Trims and charges. It costs a few loads unless collections have shrunk.
     pub fn look(&mut self) {
-        let freed_bytes = self.arena.heap_freed_bytes();
+        let live_bytes = self.arena.charged_bytes().saturating_sub(self.arena.charged_for(Purpose::HeapGaps));
+        self.peak_bytes = self.peak_bytes.max(live_bytes);
+        let freed_bytes = (self.peak_bytes - live_bytes).max(self.arena.items_freed_bytes());
         // The copies of long requests are no waste.
         let allowed_bytes = self.allowed_bytes + self.arena.reserved_bytes();
         let waste_bytes = if freed_bytes < STEP_BYTES { 0 } else { self.trim().saturating_sub(allowed_bytes) };
