@@ -100,6 +100,7 @@ impl Engine {
     }
 
     pub(super) fn request(&mut self, found: Found, hash: u64, stub: Stub, urgency: Urgency) -> Fetch {
+        let is_busy_once = self.is_busy_once(&stub);
         let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
         if flash.is_blocking || FlashMistake::ReadBlocks.is_planted() {
             return self.load(found, hash);
@@ -111,12 +112,19 @@ impl Engine {
         if read.has_timed_out() && urgency == Urgency::Background {
             return Fetch::Waiting;
         }
-        if !read.has_ended() {
+        if !read.has_ended() || is_busy_once {
             read.held_at = Some(self.now);
             return Fetch::Waiting;
         }
         read.held_at = read.held_at.filter(|_| read.is_shared);
         if read.has_failed() { self.give_up(found, hash) } else { Fetch::Ready }
+    }
+
+    /// Whether a read of this value would time out at once, in a ring. Its command must be `Busy` all the same, because only a
+    /// retry asks the other owners.
+    pub(super) fn is_busy_once(&self, stub: &Stub) -> bool {
+        let times_out = |flash: &Flash| flash.reads.is_hung() && flash.reads.get(stub.address).is_none();
+        self.options.replication.is_some() && self.flash.as_deref().is_some_and(times_out)
     }
 
     /// Makes sure that `value` has the bytes of an item, if necessary with a blocking read. Never `Waiting`.

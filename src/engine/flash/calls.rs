@@ -93,12 +93,12 @@ impl Engine {
     /// Begins the reads of several values, and returns whether all have ended. They get their entries together or not at all, so
     /// that two commands cannot each hold a part of the table and wait for the rest.
     pub(super) fn hold_all(&mut self, items: &[ColdItem]) -> bool {
+        let mut have_ended = !items.iter().any(|item| self.is_busy_once(&item.stub));
         let Some(flash) = self.flash.as_deref_mut() else { return true };
         let is_missing = |item: &ColdItem| flash.reads.get(item.stub.address).is_none();
         if items.iter().any(is_missing) && !flash.reads.has_room(Urgency::Client) {
             return false;
         }
-        let mut have_ended = true;
         for ColdItem { stub, .. } in items {
             let read = flash.reads.begin(*stub, flash.writes.buffered(stub), Urgency::Client, self.now);
             (read.held_at, read.is_shared) = (Some(self.now), true);

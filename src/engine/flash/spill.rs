@@ -109,8 +109,8 @@ impl Engine {
         if has_region && !flash.writes.is_crowded(lane) {
             return Readiness::Ready;
         }
-        // Without the disk, cleaning frees no region either.
-        if flash.writes.has_failed() || flash.writes.silent_ms > timeout_ms || (!has_region && flash.reads.is_hung()) {
+        // A disk whose reads hang ends no write either, and cleaning frees no region.
+        if flash.writes.has_failed() || flash.writes.silent_ms > timeout_ms || flash.reads.is_hung() {
             return Readiness::Hindered(Hindrance::DiskSlow);
         }
         let is_full = !has_region && (flash.holdings.regions.is_exhausted() || flash.writes.starved_ms > timeout_ms);

@@ -96,7 +96,7 @@ fn a_value_that_cannot_be_read_comes_from_its_replica() {
     assert!(flash::statistics(&story.world.nodes[0].cores[0].engine).read_errors_count > 0);
 }
 
-/// Symptom: the requests that met a hung disk first got an error. Cause: they timed out together with their read.
+/// Symptom: requests got an error, or a cache's miss. Causes: the first timed out together with its read, and the later ones never waited.
 #[test]
 fn a_value_on_a_hung_disk_comes_from_its_replica() {
     let requests = [("get @\r\n", "VALUE"), ("append @ 0 0 1\r\nx\r\n", "STORED"), ("touch @ 999\r\n", "TOUCHED")];
@@ -107,12 +107,17 @@ fn a_value_on_a_hung_disk_comes_from_its_replica() {
                 if is_kept { kept_ring(2, None, files.clone()) } else { with_files(world_of(2, None), files.clone()) };
             let keys: Vec<String> = (0..1000).map(|number| format!("k{number}")).collect();
             keys.iter().for_each(|key| set(&mut story, key));
-            let key = keys[100..].iter().find(|key| story.world.owners_of(key)[0] == 0).unwrap();
+            let own: Vec<&String> = keys[100..300].iter().filter(|key| story.world.owners_of(key)[0] == 0).collect();
             story.pause(1000);
             files[0].hang();
-            let (since, found) = (story.world.now, story.ask(client_node, &request.replace('@', key)));
-            assert!(found.starts_with(answer), "{request} at node {client_node}, kept: {is_kept}: {found:.80}");
-            assert!(story.world.now > since + 3000, "the value was not cold");
+            // More writes would fill the memory, for nothing can spill.
+            for (index, key) in own.into_iter().take(10).enumerate() {
+                let (since, found) = (story.world.now, story.ask(client_node, &request.replace('@', key)));
+                let case = format!("{request:?} of {key} at node {client_node}, kept: {is_kept}");
+                assert!(found.starts_with(answer), "{case}: {found:.80}");
+                let allowed_ms = if index == 0 { 4000..4500 } else { 0..100 };
+                assert!(allowed_ms.contains(&(story.world.now - since)), "{case}: {} ms", story.world.now - since);
+            }
         }
     }
 }
