@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::lock_request::{Claim, Request};
+use super::lock_request::{Claim, NEEDS_VALUE, Request};
 use super::replies::{self, Reply};
 use super::{AGAIN, Failure, Job, Nodes, Outcome, TIMEOUT_MS};
 use crate::call::batch::{self, Batch};
@@ -33,6 +33,15 @@ pub(super) struct Look {
     pub commands: Batch,
     /// Memory that the following write of the key will need.
     pub room_bytes: usize,
+    /// That write builds on the value. A disk that cannot give it must fail the job before another key is written.
+    pub needs_value: bool,
+}
+
+impl Look {
+    /// The lifetime in its lock request.
+    fn marked(&self, life_ms: u32) -> u32 {
+        if self.needs_value { life_ms | NEEDS_VALUE } else { life_ms }
+    }
 }
 
 /// The commands that write one key.
@@ -114,7 +123,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>) -> Result<Locked, Failure> {
         let (began_ms, life_ms) = (self.nodes.elapsed_ms(), life_ms(looks.len()));
         let order = |(key, look): (&&KeyName, &Look)| {
-            let claim = Claim::TryHold { life_ms, room_bytes: look.room_bytes as u32 };
+            let claim = Claim::TryHold { life_ms: look.marked(life_ms), room_bytes: look.room_bytes as u32 };
             Order { key: (*key).clone(), claim, commands: look.commands.clone() }
         };
         let (mut replies, mut failure) = (BTreeMap::new(), None);
@@ -140,7 +149,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
             if locked.is_late && self.nodes.elapsed_ms() > TIMEOUT_MS {
                 return Err(AGAIN);
             }
-            let claim = Claim::Hold { life_ms, room_bytes: look.room_bytes as u32 };
+            let claim = Claim::Hold { life_ms: look.marked(life_ms), room_bytes: look.room_bytes as u32 };
             let reply = match self.send(key, claim, std::mem::take(&mut look.commands)).await {
                 Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
                 reply => reply,
@@ -257,6 +266,7 @@ pub(super) fn life_ms(keys_count: usize) -> u32 {
 const LIFE_MS: u32 = 2000;
 /// Additional lifetime for each key of the job: its lock may take a round trip of its own.
 const LIFE_MS_PER_KEY: u32 = 10;
+const _: () = assert!((LIFE_MS | LIFE_MS_PER_KEY) & NEEDS_VALUE == 0);
 
 #[cfg(test)]
 mod tests {
@@ -316,7 +326,7 @@ mod tests {
     fn locked_reads(mut nodes: SlowReads) -> Result<Vec<Vec<u8>>, Failure> {
         let (registry, batch) = (crate::types::built_in(), Batch::default());
         let keys = [b"a", b"b"].map(|name| KeyName { database: 0, name: name[..].into() });
-        let look = |key| (key, Look { commands: batch_of(&Question::take(key), registry), room_bytes: 0 });
+        let look = |key| (key, Look { commands: batch_of(&Question::take(key), registry), ..Look::default() });
         let mut attempt = Attempt::new(&mut nodes, Job::new(registry, &batch, None));
         let replies = block_on(attempt.hold(keys.iter().map(look).collect()))?;
         assert!(keys.iter().all(|key| attempt.holds(key)));

@@ -169,7 +169,7 @@ async fn move_member(
 }
 
 fn look(commands: Batch) -> Look {
-    Look { commands, room_bytes: 0 }
+    Look { commands, ..Look::default() }
 }
 
 /// Builds a batch of one command on one key.

@@ -10,6 +10,9 @@
 //! The number of a blocking pop's `Finish` or `Group` is the time at which its client was last seen, in Unix milliseconds. It is 0 for
 //! other commands, and older releases ignore it.
 //!
+//! The lifetime of a lock is odd if the write that follows needs the key's value. Older releases send only even ones, and take an
+//! odd one as it is.
+//!
 //! Lives here: this wire format, which all releases share. Not here: parsing replies (`replies`), granting locks
 //! (`cluster::txn::locks`).
 
@@ -146,6 +149,11 @@ impl Claim {
         matches!(self, Self::Hold { .. } | Self::Finish | Self::Group | Self::OpenGroup | Self::Keep { .. } | Self::Propose)
     }
 
+    /// Whether the lock is granted only if the key's value can be read.
+    pub(crate) fn needs_value(self) -> bool {
+        matches!(self, Self::Hold { life_ms, .. } | Self::TryHold { life_ms, .. } if life_ms & NEEDS_VALUE != 0)
+    }
+
     /// Whether a node that ignores claims may execute the commands.
     pub(crate) fn may_be_ignored(self) -> bool {
         matches!(self, Self::Hold { .. } | Self::Finish)
@@ -154,6 +162,8 @@ impl Claim {
 
 /// The offset of the number in the words of a request.
 const NUMBER_AT: usize = 9;
+/// The bit of a lock's lifetime that stands for `Claim::needs_value`.
+pub(super) const NEEDS_VALUE: u32 = 1;
 /// The version in a claim that matches every version of the key.
 pub(crate) const ANY_VERSION: u64 = u64::MAX;
 /// Lifetime of a script's lock, in milliseconds. It exceeds that of a dead node's ordinary lock, which the script may have to
@@ -179,6 +189,14 @@ mod tests {
             assert_eq!(request.words, words);
             assert_eq!((Claim::from_words(words), Claim::client_seen(words)), (Some((7, claim)), seen));
         }
+    }
+
+    #[test]
+    fn an_odd_lifetime_asks_for_the_value() {
+        let needs_value = |words: &[u8]| Claim::from_words(words).unwrap().1.needs_value();
+        assert!(needs_value(b"t\x07\0\0\0\0\0\0\0\xe5\x07\0\0\0\0\0\0"));
+        assert!(needs_value(b"h\x07\0\0\0\0\0\0\0\xe5\x07\0\0\0\0\0\0"));
+        assert!(!needs_value(b"h\x07\0\0\0\0\0\0\0\xe4\x07\0\0\x01\0\0\0"));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::Job;
 use crate::call::batch::{self, Batch};
 use crate::call::{Registry, flag};
 use crate::command::Call;
+use crate::engine::flash::call_needs_values;
 use crate::key::KeyName;
 
 /// A job, divided by key.
@@ -45,6 +46,11 @@ impl Part {
     /// Whether the key's coordinator runs a command that writes.
     pub(super) fn writes(&self) -> bool {
         batch::calls(&self.commands.bytes).any(|(call, _)| call.writes)
+    }
+
+    /// Whether the key's coordinator runs a command that looks at its value.
+    pub(super) fn needs_value(&self, registry: &Registry) -> bool {
+        batch::calls(&self.commands.bytes).any(|(call, words)| call_needs_values(registry, call, words))
     }
 }
 

@@ -110,7 +110,8 @@ pub(super) fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
         false => part.commands.clone(),
     };
     let gains = matches!(part.flow, Some(Flow::Gains | Flow::GainsAndLoses));
-    Look { commands, room_bytes: if gains { key.name.len() + part.commands.bytes.len() } else { 0 } }
+    let room_bytes = if gains { key.name.len() + part.commands.bytes.len() } else { 0 };
+    Look { needs_value: commands.bytes.is_empty() && part.needs_value(registry), commands, room_bytes }
 }
 
 /// Writes the keys that gain data before those that lose data, and stops at the first failure. The first key is written alone,

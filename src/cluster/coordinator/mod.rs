@@ -789,7 +789,7 @@ fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> Op
 fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, framing: &Framing<'_>) -> Option<Outcome> {
     let command = &execute.command;
     if turn.engine.has_stubs() {
-        match flash::commands::admit(turn, id, command) {
+        match flash::commands::admit(turn, id, execute) {
             Verdict::Execute => {}
             Verdict::Later(_) if !turn.cluster.operations.get(id).is_some_and(|op| has_timed_out(op, turn.engine, turn.at)) => {
                 return Some(Outcome::Busy);

@@ -17,7 +17,9 @@ use crate::cluster::reply::{with_command, with_plain_key};
 use crate::cluster::state::operations::{OperationId, ReadScope};
 use crate::command::{Command, Error, Verb};
 use crate::engine::flash::{Fetch, Presence, SLOW, UNREADABLE, Urgency};
-use crate::key::Key;
+use crate::key::{Key, database_of};
+use crate::peer::frame::Execute;
+use crate::txn::lock_request::Claim;
 
 /// Parked requests that need not wait for the next tick.
 #[derive(Default)]
@@ -65,17 +67,27 @@ pub(in crate::cluster) fn needs_operation(turn: &Turn<'_>, command: &Command<'_>
 
 /// Decides whether a command may be executed now.
 #[inline(never)]
-pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> Verdict {
+pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &Execute<'_>) -> Verdict {
+    let command = &execute.command;
     with_plain_key(command, |key| {
         if awaits_other_owners(turn, key) {
             turn.op(id).into_iter().for_each(|op| op.scope = ReadScope::Nobody);
             return Verdict::Later(Error::Line(UNREADABLE));
         }
         // The replica of the new version carries the value, so a write must not succeed unless that can be read.
-        if turn.cluster.view.ring.redundancy() == 1 || !keeps_value(turn, command) {
+        let is_replicated = turn.cluster.view.ring.redundancy() > 1 && keeps_value(turn, command);
+        let takes_lock =
+            Claim::is_in(&command.verb) && Claim::from_words(execute.words).is_some_and(|(_, claim)| claim.needs_value());
+        if !is_replicated && !takes_lock {
             return Verdict::Execute;
         }
         match turn.engine.fetch_replica(key, Urgency::Client, turn.now) {
+            Fetch::Ready if takes_lock => {
+                // The holder's write then finds the value in the read table.
+                let (database, name) = database_of(key.bytes);
+                turn.engine.read_name_ahead(name, database);
+                Verdict::Execute
+            }
             Fetch::Ready | Fetch::Evicted => Verdict::Execute,
             Fetch::Waiting => Verdict::Later(Error::Line(SLOW)),
             Fetch::Unreadable => Verdict::Fail(Error::Line(UNREADABLE)),

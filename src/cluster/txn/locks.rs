@@ -230,8 +230,11 @@ pub(in crate::cluster) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (tok
     }
     let Some(op) = turn.op(id) else { return };
     let (hash, key_hash, known_until) = (op.hash, op.key_hash, op.known_until);
+    let is_refused = op.write_state().reply.bytes.starts_with(b"-");
     op.write_state().reply.put_in_front(format!(":{version}\r\n").into_bytes());
     let life_ms = match claim {
+        // After an error the holder assumes no lock, and would not release one.
+        Claim::Hold { .. } | Claim::TryHold { .. } if is_refused => return release(turn, key_hash, token),
         Claim::Hold { life_ms, .. } | Claim::TryHold { life_ms, .. } if !is_forgotten => u64::from(life_ms).min(LIFE_MS_MAX),
         Claim::Keep { .. } if !is_forgotten => KEPT_MS,
         _ => return release(turn, key_hash, token),

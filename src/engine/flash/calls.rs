@@ -13,7 +13,7 @@ use super::ask::Urgency;
 use super::reads;
 use crate::call::scripts::Step;
 use crate::call::words::with_words;
-use crate::call::{Fault, Spec, batch};
+use crate::call::{Fault, Registry, Spec, batch};
 use crate::command::{Call, Error, Reply, Value};
 use crate::engine::Engine;
 use crate::key::Key;
@@ -132,8 +132,7 @@ impl Wanted {
     /// Adds the items of a command or a transaction.
     pub fn add_call(&mut self, engine: &Engine, call: Call, words: &[u8]) {
         let mut add = |(call, words): (Call, &[u8])| {
-            let needs_values = |spec| with_words(words, call.is_line, |words| needs_values(spec, words));
-            if engine.registry.spec(call.number).is_some_and(needs_values) {
+            if call_needs_values(engine.registry, call, words) {
                 _ = batch::each_key(engine.registry, call, words, |database, name| {
                     self.add(engine.find_named_stub(name, database))
                 });
@@ -177,6 +176,11 @@ pub(in crate::engine) fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
         "ttl" | "pttl" | "expiretime" | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => false,
         _ => true,
     }
+}
+
+/// The same for a command whose words are still framed.
+pub(crate) fn call_needs_values(registry: &Registry, call: Call, words: &[u8]) -> bool {
+    registry.spec(call.number).is_some_and(|spec| with_words(words, call.is_line, |words| needs_values(spec, words)))
 }
 
 pub(super) fn with_bytes<T>(value: Value<'_>, look: impl FnOnce(&[u8]) -> T) -> T {

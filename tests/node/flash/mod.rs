@@ -4,6 +4,7 @@
 //! values (`transcripts`, `redis::differential`), the engine's model (`tests/core`).
 
 mod full;
+mod ring;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
