@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::lock_request::{Claim, NEEDS_VALUE, Request};
+use super::lock_request::{Claim, INTENT_BASE, Intent, Request};
 use super::replies::{self, Reply};
 use super::{AGAIN, Failure, Job, Nodes, Outcome, TIMEOUT_MS};
 use crate::call::batch::{self, Batch};
@@ -33,15 +33,7 @@ pub(super) struct Look {
     pub commands: Batch,
     /// Memory that the following write of the key will need.
     pub room_bytes: usize,
-    /// That write builds on the value. A disk that cannot give it must fail the job before another key is written.
-    pub needs_value: bool,
-}
-
-impl Look {
-    /// The lifetime in its lock request.
-    fn marked(&self, life_ms: u32) -> u32 {
-        if self.needs_value { life_ms | NEEDS_VALUE } else { life_ms }
-    }
+    pub intent: Intent,
 }
 
 /// The commands that write one key.
@@ -123,7 +115,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
     async fn lock_free_keys(&mut self, looks: &BTreeMap<&KeyName, Look>) -> Result<Locked, Failure> {
         let (began_ms, life_ms) = (self.nodes.elapsed_ms(), life_ms(looks.len()));
         let order = |(key, look): (&&KeyName, &Look)| {
-            let claim = Claim::TryHold { life_ms: look.marked(life_ms), room_bytes: look.room_bytes as u32 };
+            let claim = Claim::TryHold { life_ms: look.intent.within(life_ms), room_bytes: look.room_bytes as u32 };
             Order { key: (*key).clone(), claim, commands: look.commands.clone() }
         };
         let (mut replies, mut failure) = (BTreeMap::new(), None);
@@ -149,7 +141,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
             if locked.is_late && self.nodes.elapsed_ms() > TIMEOUT_MS {
                 return Err(AGAIN);
             }
-            let claim = Claim::Hold { life_ms: look.marked(life_ms), room_bytes: look.room_bytes as u32 };
+            let claim = Claim::Hold { life_ms: look.intent.within(life_ms), room_bytes: look.room_bytes as u32 };
             let reply = match self.send(key, claim, std::mem::take(&mut look.commands)).await {
                 Err(Failure::Trouble(Trouble::Unknown)) => Err(Trouble::Away.into()),
                 reply => reply,
@@ -266,7 +258,7 @@ pub(super) fn life_ms(keys_count: usize) -> u32 {
 const LIFE_MS: u32 = 2000;
 /// Additional lifetime for each key of the job: its lock may take a round trip of its own.
 const LIFE_MS_PER_KEY: u32 = 10;
-const _: () = assert!((LIFE_MS | LIFE_MS_PER_KEY) & NEEDS_VALUE == 0);
+const _: () = assert!(LIFE_MS.is_multiple_of(INTENT_BASE) && LIFE_MS_PER_KEY.is_multiple_of(INTENT_BASE));
 
 #[cfg(test)]
 mod tests {

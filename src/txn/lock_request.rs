@@ -10,8 +10,7 @@
 //! The number of a blocking pop's `Finish` or `Group` is the time at which its client was last seen, in Unix milliseconds. It is 0 for
 //! other commands, and older releases ignore it.
 //!
-//! The lifetime of a lock is odd if the write that follows needs the key's value. Older releases send only even ones, and take an
-//! odd one as it is.
+//! The last decimal digit of a lock's lifetime is its `Intent`. Older releases send only multiples of ten, and take the digit as time.
 //!
 //! Lives here: this wire format, which all releases share. Not here: parsing replies (`replies`), granting locks
 //! (`cluster::txn::locks`).
@@ -149,9 +148,13 @@ impl Claim {
         matches!(self, Self::Hold { .. } | Self::Finish | Self::Group | Self::OpenGroup | Self::Keep { .. } | Self::Propose)
     }
 
-    /// Whether the lock is granted only if the key's value can be read.
-    pub(crate) fn needs_value(self) -> bool {
-        matches!(self, Self::Hold { life_ms, .. } | Self::TryHold { life_ms, .. } if life_ms & NEEDS_VALUE != 0)
+    /// The intent of a request that asks for a lock; none for any other request.
+    #[inline]
+    pub(crate) fn intent_of(verb: &Verb, words: &[u8]) -> Intent {
+        match Self::is_in(verb).then(|| Self::from_words(words)).flatten() {
+            Some((_, Self::Hold { life_ms, .. } | Self::TryHold { life_ms, .. })) => Intent::from_digit(life_ms % INTENT_BASE),
+            _ => Intent::default(),
+        }
     }
 
     /// Whether a node that ignores claims may execute the commands.
@@ -160,10 +163,44 @@ impl Claim {
     }
 }
 
+/// The needs of the write that follows a lock. A disk that cannot meet them fails the lock, while the holder has written no other key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Intent {
+    pub needs_value: bool,
+    pub change: Change,
+}
+
+/// The demand of a write on the log, from the least to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    /// No write is certain.
+    #[default]
+    None,
+    /// A full log may take it.
+    Removes,
+    Adds,
+}
+
+impl Intent {
+    /// Puts the intent into a lifetime, which is a multiple of `INTENT_BASE`.
+    pub(super) fn within(self, life_ms: u32) -> u32 {
+        life_ms + 2 * self.change as u32 + u32::from(self.needs_value)
+    }
+
+    fn from_digit(digit: u32) -> Self {
+        let change = match digit / 2 {
+            1 => Change::Removes,
+            2 => Change::Adds,
+            _ => Change::None,
+        };
+        Self { needs_value: digit % 2 == 1, change }
+    }
+}
+
 /// The offset of the number in the words of a request.
 const NUMBER_AT: usize = 9;
-/// The bit of a lock's lifetime that stands for `Claim::needs_value`.
-pub(super) const NEEDS_VALUE: u32 = 1;
+/// A lock's lifetime without its `Intent` is a multiple of this, in milliseconds.
+pub(super) const INTENT_BASE: u32 = 10;
 /// The version in a claim that matches every version of the key.
 pub(crate) const ANY_VERSION: u64 = u64::MAX;
 /// Lifetime of a script's lock, in milliseconds. It exceeds that of a dead node's ordinary lock, which the script may have to
@@ -192,11 +229,17 @@ mod tests {
     }
 
     #[test]
-    fn an_odd_lifetime_asks_for_the_value() {
-        let needs_value = |words: &[u8]| Claim::from_words(words).unwrap().1.needs_value();
-        assert!(needs_value(b"t\x07\0\0\0\0\0\0\0\xe5\x07\0\0\0\0\0\0"));
-        assert!(needs_value(b"h\x07\0\0\0\0\0\0\0\xe5\x07\0\0\0\0\0\0"));
-        assert!(!needs_value(b"h\x07\0\0\0\0\0\0\0\xe4\x07\0\0\x01\0\0\0"));
+    fn the_digits_of_intents_stay_as_released() {
+        let key = KeyName { database: 0, name: b"k"[..].into() };
+        let released = [Change::None, Change::Removes, Change::Adds]
+            .map(|change| [false, true].map(|needs_value| Intent { needs_value, change }));
+        for (intent, life_ms) in released.into_iter().flatten().zip(2020..) {
+            assert_eq!(intent.within(2020), life_ms);
+            for claim in [Claim::Hold { life_ms, room_bytes: 3 }, Claim::TryHold { life_ms, room_bytes: 3 }] {
+                let request = Request::claiming(&key, 7, claim, Batch::default());
+                assert_eq!(Claim::intent_of(&Verb::Call(request.call), &request.words), intent);
+            }
+        }
     }
 
     #[test]

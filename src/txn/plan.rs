@@ -12,8 +12,9 @@
 use std::collections::BTreeMap;
 
 use super::Job;
+use super::lock_request::Change;
 use crate::call::batch::{self, Batch};
-use crate::call::{Registry, flag};
+use crate::call::{Registry, Spec, flag};
 use crate::command::Call;
 use crate::engine::flash::call_needs_values;
 use crate::key::KeyName;
@@ -40,6 +41,7 @@ pub(super) struct Part {
     pub flow: Option<Flow>,
     /// The version that `WATCH` requires of the key.
     pub watched: Option<u64>,
+    pub change: Change,
 }
 
 impl Part {
@@ -73,6 +75,10 @@ impl Plan {
             parts.entry(key.clone()).and_modify(|part| part.flow = part.flow.map(|flow| flow.and(Flow::Gains)));
         }
         for ((call, words), keys) in batch::calls(&job.batch.bytes).zip(named) {
+            for (index, key) in keys.iter().enumerate() {
+                let change = change_of(job.registry, call, index, keys.len());
+                parts.get_mut(key).into_iter().for_each(|part| part.change = part.change.max(change));
+            }
             let place = keys.into_iter().next().filter(|key| !parts[key].is_copied);
             place.as_ref().and_then(|key| parts.get_mut(key)).map_or(&mut local, |part| &mut part.commands).push(call, words);
             places.push(place);
@@ -120,6 +126,16 @@ impl Flow {
             _ if self == other => self,
             _ => Self::GainsAndLoses,
         }
+    }
+}
+
+/// The demand of a command on the log of one of its keys. Most writes of several keys only read some, as COPY does its source.
+fn change_of(registry: &Registry, call: Call, key_index: usize, keys_count: usize) -> Change {
+    let writes_all = |spec: &Spec| MOVES.contains(&spec.name) || spec.name.starts_with("mset");
+    match Flow::of(registry, call, key_index) {
+        _ if !call.writes || (keys_count > 1 && !registry.spec(call.number).is_some_and(writes_all)) => Change::None,
+        Flow::Gains => Change::Adds,
+        _ => Change::Removes,
     }
 }
 

@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::list_moves::framed;
-use super::lock_request::{ANY_VERSION, Claim, KEPT_MS, NEEDS_VALUE, Request};
+use super::lock_request::{ANY_VERSION, Claim, Intent, KEPT_MS, Request};
 use super::replies::{self, Reply};
 use super::strategies::{self, is_not_copied};
 use super::{AGAIN, Failure, Job, Nodes, Outcome, attempt, plan};
@@ -67,7 +67,8 @@ impl<'a, N: Nodes> Session<'a, N> {
 
     /// Locks all keys of a closed script, which must be in ascending order.
     pub async fn hold_in_order(&mut self, keys: impl ExactSizeIterator<Item = &KeyName>) {
-        let claim = Claim::Hold { life_ms: attempt::life_ms(keys.len()) | NEEDS_VALUE, room_bytes: 0 };
+        let intent = Intent { needs_value: true, ..Intent::default() };
+        let claim = Claim::Hold { life_ms: intent.within(attempt::life_ms(keys.len())), room_bytes: 0 };
         for key in keys {
             if self.has_failed() {
                 return;

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::attempt::{Attempt, Look, Write};
-use super::lock_request::{Claim, Request};
+use super::lock_request::{Claim, Intent, Request};
 use super::plan::{Flow, Part, Plan};
 use super::replies::{self, Reply};
 use super::{AGAIN, Failure, Job, Nodes, Outcome};
@@ -111,7 +111,8 @@ pub(super) fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
     };
     let gains = matches!(part.flow, Some(Flow::Gains | Flow::GainsAndLoses));
     let room_bytes = if gains { key.name.len() + part.commands.bytes.len() } else { 0 };
-    Look { needs_value: commands.bytes.is_empty() && part.needs_value(registry), commands, room_bytes }
+    let intent = Intent { needs_value: commands.bytes.is_empty() && part.needs_value(registry), change: part.change };
+    Look { commands, room_bytes, intent }
 }
 
 /// Writes the keys that gain data before those that lose data, and stops at the first failure. The first key is written alone,

@@ -38,7 +38,7 @@ mod pins;
 pub(crate) mod plain_gets;
 pub(super) mod reads;
 pub(super) mod records;
-mod starvation;
+pub(super) mod starvation;
 
 use self::cross_core::Way;
 use self::records::Obstacle;
@@ -825,7 +825,10 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     turn.engine.forget_changes();
     let before = turn.engine.glance_for(turn.observer, command, turn.now);
     turn.engine.open_receipt();
-    let mut reply = turn.engine.execute(command, turn.now);
+    let mut reply = match locks::refusal_of_log(turn, execute) {
+        Some(refusal) => refusal,
+        None => turn.engine.execute(command, turn.now),
+    };
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
         if !has_timed_out(op, turn.engine, turn.at) && !has_outwaited_log(op, turn.engine, turn.at) {

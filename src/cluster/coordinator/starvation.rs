@@ -22,7 +22,12 @@ pub(super) fn has_timed_out(op: &Operation, engine: &Engine, at: Monotonic) -> b
 /// Whether another node's write has had its time at the log. It is rejected at its deadline, and returns as a new request, so only
 /// the log knows how long it has waited.
 pub(super) fn has_outwaited_log(op: &Operation, engine: &Engine, at: Monotonic) -> bool {
-    op.deadline != Monotonic::NEVER && engine.disk_behind_since().is_some_and(|since| at >= since + BUSY_MS_MAX)
+    op.deadline != Monotonic::NEVER && is_log_hung(engine, at)
+}
+
+/// Whether the log has taken no write for as long as a request may wait.
+pub(in crate::cluster) fn is_log_hung(engine: &Engine, at: Monotonic) -> bool {
+    engine.disk_behind_since().is_some_and(|since| at >= since + BUSY_MS_MAX)
 }
 
 /// Longest wait of a `Busy` request, in milliseconds: it gets its error before its sender gives up.

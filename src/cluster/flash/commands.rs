@@ -76,8 +76,7 @@ pub(in crate::cluster) fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &
         }
         // The replica of the new version carries the value, so a write must not succeed unless that can be read.
         let is_replicated = turn.cluster.view.ring.redundancy() > 1 && keeps_value(turn, command);
-        let takes_lock =
-            Claim::is_in(&command.verb) && Claim::from_words(execute.words).is_some_and(|(_, claim)| claim.needs_value());
+        let takes_lock = Claim::intent_of(&command.verb, execute.words).needs_value;
         if !is_replicated && !takes_lock {
             return Verdict::Execute;
         }

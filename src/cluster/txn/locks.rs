@@ -23,17 +23,19 @@ use crate::buffer::Buffer;
 use crate::call::Fault;
 use crate::call::batch;
 use crate::call::bound::Access;
+use crate::cluster::coordinator::starvation;
 use crate::cluster::mistakes::planted;
 use crate::cluster::reply::{self, reject, with_command, with_plain_key};
 use crate::cluster::state::operations::OperationId;
 use crate::cluster::view::PeerId;
 use crate::cluster::{Origin, PeerRequest, Turn};
-use crate::command::{Command, Error, Verb};
+use crate::command::{Command, Error, Reply, Verb};
 use crate::key::{Key, KeyName, KeyScratch};
 use crate::peer::agreement::Feature;
+use crate::peer::frame::Execute;
 use crate::resp::errors::LOST_REPLY;
 use crate::time::{Monotonic, Timestamp};
-use crate::txn::lock_request::{ANY_VERSION, Claim, KEPT_MS};
+use crate::txn::lock_request::{ANY_VERSION, Change, Claim, KEPT_MS};
 use crate::txn::plan;
 
 /// The locks of one core, by the hash of the whole key.
@@ -195,6 +197,22 @@ fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
     let room_bytes = room_bytes.min(turn.engine.item_bytes_max()) as usize;
     turn.cluster.holds.0.len() >= COUNT_MAX
         || (room_bytes > 0 && turn.engine.ensure_room(room_bytes, call.database, turn.now) == Err(Fault::Full))
+}
+
+/// The reply to a lock request whose following write the log would not take now: it waits or fails as that write would.
+#[inline]
+pub(in crate::cluster) fn refusal_of_log(turn: &Turn<'_>, execute: &Execute<'_>) -> Option<Reply<'static>> {
+    let passed = match Claim::intent_of(&execute.command.verb, execute.words).change {
+        Change::None => return None,
+        Change::Removes => turn.engine.may_remove(),
+        Change::Adds => turn.engine.may_write(),
+    };
+    Some(match passed.err()? {
+        Fault::Line(line) => Reply::Error(Error::Line(line)),
+        // The transaction thread runs one job at a time, so each must not wait anew.
+        _ if starvation::is_log_hung(turn.engine, turn.at) => Reply::Error(turn.engine.timeout_error()),
+        _ => Reply::Busy,
+    })
 }
 
 /// Whether a key that was locked at this version has expired or been evicted. A later tombstone is a write: while this node was

@@ -166,6 +166,33 @@ fn answers_of_a_ring_wait_for_the_disks() {
     }
 }
 
+/// Symptom: the transaction was "executed in part", because the failed log showed only at the write of its key.
+#[test]
+fn a_transaction_with_a_key_on_a_failed_log_writes_no_other() {
+    let (sites, ports) = ([Site::new(), Site::new()], [free_port(), free_port()]);
+    let nodes = [0, 1].map(|index| {
+        let mut command = command(ports[index], &["--durability", "everysec", "--cores", "1", "--redundancy", "1"]);
+        command.args(ports.map(|port| format!("--ringnode=127.0.0.1:{port}")));
+        command.arg("--data_dir").arg(sites[index].folder.join("data")).env("PBCACHE_DISK_SWITCHES", &sites[index].folder);
+        Node::spawn(command, ports[index])
+    });
+    until(|| nodes.iter().all(|node| node.connect().stat("handoff wait 1", "settled") == "yes"));
+    let (mut client, keys) = (Redis::connect(&nodes[0]), (10..50).map(|number| format!("k{number}")));
+    sites[1].switch("fail", true);
+    until(|| keys.clone().any(|key| client.ask(&format!("SET {key} old")) != "OK"));
+    let (taken, refused): (Vec<_>, Vec<_>) = keys.partition(|key| client.ask(&format!("SET {key} old")) == "OK");
+    // Keys are written in ascending order.
+    let (first, last) = (&taken[0], refused.last().unwrap());
+    assert!(first < last);
+    for write in ["SET @ new", "DEL @", "PEXPIRE @ 0"] {
+        let [one, other] = [first, last].map(|key| write.replace('@', key));
+        let answers = client.ask(&format!("MULTI; {one}; {other}; EXEC; GET {first}"));
+        assert!(answers.contains("--data_dir") && answers.ends_with("; old"), "{write}: {answers}");
+    }
+    let reads = client.ask(&format!("COPY {last} {first}; MULTI; TYPE {last}; SET {first} new; EXEC; GET {first}"));
+    assert!(reads.starts_with("0; ") && reads.ends_with("OK; new"), "a key that is only read needs no log: {reads}");
+}
+
 /// Symptom: a write that had waited in vain for the disk got `OOM` from its coordinator, and "went away" from another node.
 #[test]
 #[ignore = "slow"]
