@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::attempt::{Attempt, Look};
-use super::lock_request::{Change, Claim, Intent, Request};
+use super::lock_request::{Claim, Intent, LogUse, Request};
 use super::replies::{self, Reply};
 use super::strategies::is_not_copied;
 use super::{AGAIN, Failure, Job, Mistake, Nodes, Outcome, plan};
@@ -150,7 +150,7 @@ async fn move_member(
     let job = attempt.job;
     let mut at_source = command(&job, "scard", source, &[]);
     at_source.bytes.extend(command(&job, "sismember", source, &[member]).bytes);
-    let at_source = Look { intent: Intent { change: Change::Removes, ..Intent::default() }, ..look(at_source) };
+    let at_source = Look { intent: Intent { log_use: LogUse::Removes, ..Intent::default() }, ..look(at_source) };
     let looks = BTreeMap::from([(source, at_source), (target, look(command(&job, "scard", target, &[])))]);
     let mut replies = attempt.hold(looks).await?;
     let is_member = replies[source].answers[1] == ONE;

@@ -167,12 +167,12 @@ impl Claim {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Intent {
     pub needs_value: bool,
-    pub change: Change,
+    pub log_use: LogUse,
 }
 
 /// The demand of a write on the log, from the least to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Change {
+pub(crate) enum LogUse {
     /// No write is certain.
     #[default]
     None,
@@ -184,16 +184,16 @@ pub(crate) enum Change {
 impl Intent {
     /// Puts the intent into a lifetime, which is a multiple of `INTENT_BASE`.
     pub(super) fn within(self, life_ms: u32) -> u32 {
-        life_ms + 2 * self.change as u32 + u32::from(self.needs_value)
+        life_ms + 2 * self.log_use as u32 + u32::from(self.needs_value)
     }
 
     fn from_digit(digit: u32) -> Self {
-        let change = match digit / 2 {
-            1 => Change::Removes,
-            2 => Change::Adds,
-            _ => Change::None,
+        let log_use = match digit / 2 {
+            1 => LogUse::Removes,
+            2 => LogUse::Adds,
+            _ => LogUse::None,
         };
-        Self { needs_value: digit % 2 == 1, change }
+        Self { needs_value: digit % 2 == 1, log_use }
     }
 }
 
@@ -231,8 +231,8 @@ mod tests {
     #[test]
     fn the_digits_of_intents_stay_as_released() {
         let key = KeyName { database: 0, name: b"k"[..].into() };
-        let released = [Change::None, Change::Removes, Change::Adds]
-            .map(|change| [false, true].map(|needs_value| Intent { needs_value, change }));
+        let released = [LogUse::None, LogUse::Removes, LogUse::Adds]
+            .map(|log_use| [false, true].map(|needs_value| Intent { needs_value, log_use }));
         for (intent, life_ms) in released.into_iter().flatten().zip(2020..) {
             assert_eq!(intent.within(2020), life_ms);
             for claim in [Claim::Hold { life_ms, room_bytes: 3 }, Claim::TryHold { life_ms, room_bytes: 3 }] {

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::Job;
-use super::lock_request::Change;
+use super::lock_request::LogUse;
 use crate::call::batch::{self, Batch};
 use crate::call::{Registry, Spec, flag};
 use crate::command::Call;
@@ -41,7 +41,7 @@ pub(super) struct Part {
     pub flow: Option<Flow>,
     /// The version that `WATCH` requires of the key.
     pub watched: Option<u64>,
-    pub change: Change,
+    pub log_use: LogUse,
 }
 
 impl Part {
@@ -76,8 +76,8 @@ impl Plan {
         }
         for ((call, words), keys) in batch::calls(&job.batch.bytes).zip(named) {
             for (index, key) in keys.iter().enumerate() {
-                let change = change_of(job.registry, call, index, keys.len());
-                parts.get_mut(key).into_iter().for_each(|part| part.change = part.change.max(change));
+                let log_use = log_use_of(job.registry, call, index, keys.len());
+                parts.get_mut(key).into_iter().for_each(|part| part.log_use = part.log_use.max(log_use));
             }
             let place = keys.into_iter().next().filter(|key| !parts[key].is_copied);
             place.as_ref().and_then(|key| parts.get_mut(key)).map_or(&mut local, |part| &mut part.commands).push(call, words);
@@ -130,12 +130,16 @@ impl Flow {
 }
 
 /// The demand of a command on the log of one of its keys. Most writes of several keys only read some, as COPY does its source.
-fn change_of(registry: &Registry, call: Call, key_index: usize, keys_count: usize) -> Change {
-    let writes_all = |spec: &Spec| MOVES.contains(&spec.name) || spec.name.starts_with("mset");
+fn log_use_of(registry: &Registry, call: Call, key_index: usize, keys_count: usize) -> LogUse {
+    let is_written = |spec: &Spec| match spec.name {
+        name if keys_count == 1 || MOVES.contains(&name) || name.starts_with("mset") => true,
+        "copy" | "sort" => key_index == 1,
+        name => key_index == 0 && (name.ends_with("store") || ["bitop", "pfmerge"].contains(&name)),
+    };
     match Flow::of(registry, call, key_index) {
-        _ if !call.writes || (keys_count > 1 && !registry.spec(call.number).is_some_and(writes_all)) => Change::None,
-        Flow::Gains => Change::Adds,
-        _ => Change::Removes,
+        _ if !(call.writes && registry.spec(call.number).is_some_and(is_written)) => LogUse::None,
+        Flow::Gains => LogUse::Adds,
+        _ => LogUse::Removes,
     }
 }
 

@@ -111,7 +111,7 @@ pub(super) fn look_at(key: &KeyName, part: &Part, registry: &Registry) -> Look {
     };
     let gains = matches!(part.flow, Some(Flow::Gains | Flow::GainsAndLoses));
     let room_bytes = if gains { key.name.len() + part.commands.bytes.len() } else { 0 };
-    let intent = Intent { needs_value: commands.bytes.is_empty() && part.needs_value(registry), change: part.change };
+    let intent = Intent { needs_value: commands.bytes.is_empty() && part.needs_value(registry), log_use: part.log_use };
     Look { commands, room_bytes, intent }
 }
 

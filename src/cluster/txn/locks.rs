@@ -35,7 +35,7 @@ use crate::peer::agreement::Feature;
 use crate::peer::frame::Execute;
 use crate::resp::errors::LOST_REPLY;
 use crate::time::{Monotonic, Timestamp};
-use crate::txn::lock_request::{ANY_VERSION, Change, Claim, KEPT_MS};
+use crate::txn::lock_request::{ANY_VERSION, Claim, KEPT_MS, LogUse};
 use crate::txn::plan;
 
 /// The locks of one core, by the hash of the whole key.
@@ -202,10 +202,10 @@ fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
 /// The reply to a lock request whose following write the log would not take now: it waits or fails as that write would.
 #[inline]
 pub(in crate::cluster) fn refusal_of_log(turn: &Turn<'_>, execute: &Execute<'_>) -> Option<Reply<'static>> {
-    let passed = match Claim::intent_of(&execute.command.verb, execute.words).change {
-        Change::None => return None,
-        Change::Removes => turn.engine.may_remove(),
-        Change::Adds => turn.engine.may_write(),
+    let passed = match Claim::intent_of(&execute.command.verb, execute.words).log_use {
+        LogUse::None => return None,
+        LogUse::Removes => turn.engine.may_remove(),
+        LogUse::Adds => turn.engine.may_write(),
     };
     Some(match passed.err()? {
         Fault::Line(line) => Reply::Error(Error::Line(line)),

@@ -23,7 +23,7 @@ pub(in crate::node) struct Heap {
     arena: Arc<Arena>,
     /// Anonymous memory beside the arena that is no waste, in bytes.
     allowed_bytes: usize,
-    /// Most bytes that were charged at any look. Buffers that come and go between two looks do not count: they reuse their gaps.
+    /// Most bytes that were charged at any look. The exact peak of short-lived buffers would cost a small node a quarter of its items.
     peak_bytes: usize,
     /// Least memory beside the arena since the last trim, in bytes.
     trimmed_bytes: usize,

@@ -189,6 +189,8 @@ fn a_transaction_with_a_key_on_a_failed_log_writes_no_other() {
         let answers = client.ask(&format!("MULTI; {one}; {other}; EXEC; GET {first}"));
         assert!(answers.contains("--data_dir") && answers.ends_with("; old"), "{write}: {answers}");
     }
+    let answers = client.ask(&format!("MULTI; APPEND {first} x; COPY {} {last} REPLACE; EXEC; GET {first}", taken[1]));
+    assert!(answers.contains("--data_dir") && answers.ends_with("; old"), "{answers}");
     let reads = client.ask(&format!("COPY {last} {first}; MULTI; TYPE {last}; SET {first} new; EXEC; GET {first}"));
     assert!(reads.starts_with("0; ") && reads.ends_with("OK; new"), "a key that is only read needs no log: {reads}");
 }
